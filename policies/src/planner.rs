@@ -218,7 +218,7 @@ impl<'a> PlanContext<'a> {
         };
 
         let awaits_verdict = cause != Cause::Ordered && self.rejudged.contains(node);
-        if awaits_verdict || output.begins() >= self.begins_max {
+        if awaits_verdict || self.cancels_return_from(node, output) || output.begins() >= self.begins_max {
             return;
         }
 

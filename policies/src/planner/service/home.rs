@@ -1,6 +1,6 @@
 //! Returns a service to its home, once that has been fit for it for the policy's time (`state/instance/home.rs`).
 
-use crate::model::{StartMethod, Step, Subject, Verdict, Waiting};
+use crate::model::{Command, StartMethod, Step, Subject, Verdict, Waiting};
 use crate::planner::{PlanContext, PlanOutput};
 use crate::rules::placement::{PlacementRequest, choose};
 use crate::state::{InstanceRecord, NodeRecord};
@@ -50,6 +50,15 @@ impl PlanContext<'_> {
 
         self.check_may_leave(record, from)?;
         self.check_home(record, from, home)
+    }
+
+    /// True if this round cancels the return of an instance of the node. That one can begin a failover only in the next round, and the
+    /// instances after it in the start order must not take its place meanwhile.
+    pub(in crate::planner) fn cancels_return_from(&self, node: &NodeId, output: &PlanOutput) -> bool {
+        output.commands.iter().any(|command| {
+            matches!(command, Command::Lead { step: Step::CancelReturn { instance, .. }, .. }
+                if self.state.resident(node, Some(instance)).is_some())
+        })
     }
 
     /// Only a service that runs is moved for no need, and only while the cluster may act by itself.
