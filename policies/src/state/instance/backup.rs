@@ -98,8 +98,11 @@ impl ClusterState {
         let host = self.nodes.get(&record.node)?;
         let is_in_service = matches!(host.state, NodeState::Active { .. }) && host.fence_order.is_none();
         let lacks_image = record.instance.disk.is_some() && host.node.standby.is_none();
+        let has_neighbours = self.residents(&record.node).any(|it| it.instance.name != record.instance.name);
+
         let obstacles = [
             (!is_in_service, "its node is quarantined, or about to be fenced"),
+            (host.is_down() && has_neighbours, "its node is down, and its other instances must fail over"),
             (host.node.fencing.is_empty(), "its node has no fence device"),
             (host.cloud().is_some(), "a cloud manages its node"),
             (lacks_image, "its node has no `standby` image"),
