@@ -149,7 +149,9 @@ pub(crate) fn on_command(world: &mut World, Effect { token, plan, action }: &Eff
             let could_hand_back = world.site.has_holders() && is_heard && machine.holder.can_release();
             let is_ordered_off =
                 state.nodes.get(node).is_some_and(|it| it.is_shared() && it.fence_order.is_some());
-            (plan.decision.cause == Cause::DidNotStart && could_hand_back && !is_ordered_off)
+            // A fence that has begun is never taken back, because its first command may still take effect.
+            let is_repeated = plan.intents.iter().any(|it| it.action == *action && it.token != *token);
+            (plan.decision.cause == Cause::DidNotStart && could_hand_back && !is_ordered_off && !is_repeated)
                 .then(|| format!("{node} could have handed its instance back, and is powered off"))
         }
         Action::PowerOff { .. } if plan.is_none() && (!is_ordered || is_drill) => {
