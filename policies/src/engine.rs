@@ -410,8 +410,27 @@ impl Engine {
 
     /// Proposes a command unless an identical command, or one on the same subject, is pending.
     fn propose(&mut self, command: Command, outputs: &mut Vec<Output>) {
+        if self.may_overtake_failover(&command) {
+            return;
+        }
+
         let Some(ticket) = self.proposals.admit(&command) else { return };
         outputs.push(Output::Propose { ticket, command });
+    }
+
+    /// True for a failover's power-off while another failover of that node is on its way to the log. Proposals may overtake each other,
+    /// and a failover that is newer than the power-off would need a second one (R2).
+    fn may_overtake_failover(&self, command: &Command) -> bool {
+        let Command::Lead { step, .. } = command else { return false };
+        let Step::Operate { owner: OperationOwner::Failover(_), action: Action::PowerOff { node, .. } } =
+            step
+        else {
+            return false;
+        };
+
+        let from_node = self.proposals.beginning().filter(|decision| decision.from == *node);
+        let mut instances = from_node.filter_map(|decision| decision.instance.as_ref());
+        instances.any(|instance| self.state.plan_of_instance(instance).is_none())
     }
 
     /// What each subject is waiting for, as of the last input.

@@ -1,6 +1,7 @@
 //! Tracks this member's open proposals. Allows one proposal in flight per subject, and enforces a pause after a failure. This module never
 //! proposes anything itself.
 
+use crate::model::Decision;
 use crate::model::command::{Command, OperationOwner, Step, Topic};
 use std::collections::{BTreeMap, BTreeSet};
 use vocabulary::*;
@@ -84,6 +85,15 @@ impl Proposals {
     /// True until each proposed failover has begun, or has failed to and has had its pause (`planner/round.rs`).
     pub(crate) fn is_round_open(&self) -> bool {
         self.open_steps().any(Step::creates_plan)
+    }
+
+    /// The failovers that are proposed, and have not failed to begin. Some may have been applied already.
+    pub(crate) fn beginning(&self) -> impl Iterator<Item = &Decision> {
+        let underway =
+            self.open.values().filter(|open| !matches!(open.status, ProposalStatus::Failed { .. }));
+        underway
+            .flat_map(|open| steps(&open.command))
+            .filter_map(|step| if let Step::Begin(decision) = step { Some(&**decision) } else { None })
     }
 
     /// The operations whose outcomes are proposed.

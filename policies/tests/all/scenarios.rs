@@ -26,6 +26,7 @@
 //! * `level N`: the initial cluster level; default: the newest.
 //! * `disarmed`: the cluster starts disarmed.
 //! * `commit TIME`: the commit latency; default: 2ms.
+//! * `overtaken INSTANCE TIME`: the commit latency of the proposal to fail that instance over, so that later proposals come first.
 //! * `members N`: the number of members, which all vote; default: 3.
 //! * `domains D D D`: the failure domains of m1, m2 and m3; default: all different.
 //! * `until TIME`: the end of the run; default: 30 s after the last event.

@@ -134,6 +134,8 @@ struct World {
     checks: Vec<(MemberId, Output)>,
     /// What members propose is lost.
     log_loses: bool,
+    /// The proposal to fail this instance over takes this long to reach the log.
+    overtaken: Option<(InstanceId, u64)>,
     /// While the leader has no quorum: the entries that wait for one.
     uncommitted: Option<Vec<Submission>>,
     busy_until: u64,
@@ -160,6 +162,7 @@ impl World {
             endings: vec![],
             checks: vec![],
             log_loses: false,
+            overtaken: None,
             uncommitted: None,
             busy_until: QUIET_AFTER,
             reasons: BTreeMap::new(),
@@ -333,8 +336,17 @@ impl World {
         }
     }
 
+    fn delay_of(&self, command: &Command) -> Option<u64> {
+        let (instance, delay) = self.overtaken.as_ref()?;
+        let Command::Lead { step: Step::Begin(decision), .. } = command else { return None };
+        (decision.instance.as_ref() == Some(instance)).then_some(*delay)
+    }
+
     fn carry_out(&mut self, id: MemberId, output: Output) {
         match output {
+            Output::Propose { ticket, command } if let Some(delay) = self.delay_of(&command) => {
+                self.cluster.after(delay, Event::Commit(Submission::proposal(id, ticket, command)));
+            }
             Output::Propose { ticket, command } => {
                 self.cluster.submit(Submission::proposal(id, ticket, command));
             }

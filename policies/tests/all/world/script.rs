@@ -50,6 +50,7 @@ pub(super) fn load(world: &mut World, script: &str) -> Result<u64, String> {
                 }
                 ["disarmed"] => armed = false,
                 ["commit", time] => world.cluster.queue.commit_delay = millis(time)?,
+                ["overtaken", instance, time] => world.overtaken = Some((parse(instance)?, millis(time)?)),
                 ["domains", domains @ ..] => {
                     for (member, domain) in world.members.values_mut().zip(domains) {
                         let id = member.engine.view(Now::default()).member;
