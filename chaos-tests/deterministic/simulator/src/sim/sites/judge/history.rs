@@ -68,6 +68,8 @@ pub(super) struct History {
     pub(super) has_shutdown: bool,
     /// The machines that were off on purpose when the client was last served.
     pub(super) cold: BTreeSet<usize>,
+    /// When each machine last had an operator's mount of the service's volume, while it was the `server`.
+    pub(super) mounted_by_operator: BTreeMap<usize, u64>,
 }
 
 impl History {
@@ -87,6 +89,10 @@ impl History {
             follow(&mut self.silences[number], machine.is_silent() && !machine.standing.is_cold, now.at);
         }
         follow(&mut self.lost_quorum, !now.has_quorum, now.at);
+
+        if !now.machines[self.server].operator_mounts.is_disjoint(&now.orders.parts) {
+            self.mounted_by_operator.insert(self.server, now.at);
+        }
 
         self.has_shutdown = now.answer.is_none() && (self.has_shutdown || now.orders.is_shut_down);
         match now.answer {

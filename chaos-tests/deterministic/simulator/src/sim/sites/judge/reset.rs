@@ -8,9 +8,14 @@ const OF_RESET: [Defect; 5] =
     [Defect::Hung, Defect::HolderDown, Defect::SystemdStalled, Defect::FailingStop, Defect::FailedStop];
 
 pub(super) fn check(Evidence { now, history, .. }: Evidence<'_>) -> Result<(), String> {
-    let recent = Vec::from_iter(history.since(now.at.saturating_sub(CAUSE_AGE_MAX)));
-    let has_cause =
-        |number: usize| recent.iter().any(|(it, defect, _)| *it == number && OF_RESET.contains(defect));
+    let since = now.at.saturating_sub(CAUSE_AGE_MAX);
+    let recent = Vec::from_iter(history.since(since));
+    let has_cause = |number: usize| {
+        let has_defect = recent.iter().any(|(it, defect, _)| *it == number && OF_RESET.contains(defect));
+        // A holder removes no mount that it has not made.
+        let keeps_volume = history.mounted_by_operator.get(&number).is_some_and(|at| *at >= since);
+        has_defect || keeps_volume
+    };
 
     match now.machines.iter().enumerate().find(|(number, it)| it.was_reset && !has_cause(*number)) {
         Some((number, _)) => {
