@@ -12,7 +12,7 @@ pub(super) fn check(Evidence { now, history, .. }: Evidence<'_>) -> Result<(), S
     let recent = Vec::from_iter(history.since(since));
     let has_cause = |number: usize| {
         let has_defect = recent.iter().any(|(it, defect, _)| *it == number && OF_RESET.contains(defect));
-        // A holder removes no mount that it has not made.
+        // A holder waits for the operator to remove that mount.
         let keeps_volume = history.mounted_by_operator.get(&number).is_some_and(|at| *at >= since);
         has_defect || keeps_volume
     };
