@@ -251,7 +251,7 @@ test-packages: tools $(WITH_DEBUG) ## Play docs/members.md with the packages, th
 
 ##@ Suites in QEMU (root, Debian)
 
-test-guide: $(WITH_RELEASE) ## Play docs/getting-started.md as written ## STAGES="rejoin power-cut"; PROGRAMS=DIR
+test-guide: $(WITH_RELEASE) ## Play docs/several-servers.md as written ## STAGES="rejoin power-cut"; PROGRAMS=DIR
 	@$(SYSTEM)/guide/run $(RELEASE_DIR)
 
 test-volumes: ## The holder against iSCSI, NVMe/TCP, NFS, multipath, reservations, RBD and VLANs ## TESTS=WORD: only those

@@ -6,6 +6,7 @@ from contextlib import closing
 from functools import partial
 from pathlib import Path
 
+from guide.page import FIRST_STEPS, commands_of
 from proofs.machine import WORK
 from rig import wait
 from rig.checks import Failed, require
@@ -17,7 +18,7 @@ from sites import tools
 from . import old_tools, stalls, trials
 from .faults import FAULTS
 from .pair import Pair
-from .reader import Reader, commands_of
+from .reader import Reader
 
 LOGS = REPOSITORY / "target/drbd"
 # These only measure, and run only when they are named.
@@ -33,7 +34,12 @@ STALLS = {
 
 
 def follow_guide(pair: Pair) -> None:
-    commands = commands_of("own-disks.md")
+    """own-disks.md replaces step 3 of two-servers.md."""
+    commands = [
+        *commands_of("two-servers.md", *FIRST_STEPS),
+        *commands_of("own-disks.md"),
+        *commands_of("two-servers.md", "4. Rehearse a failover"),
+    ]
     if tools.ARE_OLD:
         for node in pair.nodes:
             tools.expect_old(node)
@@ -41,6 +47,7 @@ def follow_guide(pair: Pair) -> None:
         commands = old_tools.adapt(commands)
 
     Reader(pair).follow(commands)
+    pair.wait_for_text("status", "PROTECTED: 1 of 1")
 
 
 def main(programs: str, failovers: str, *names: str) -> None:

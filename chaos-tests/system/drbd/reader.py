@@ -1,6 +1,6 @@
 """Types the commands of a page. One that ends in `# repeat until it shows: TEXT` is repeated; any other must succeed at once.
 
-The rig differs from docs/own-disks.md in these ways:
+The rig differs from docs/two-servers.md and docs/own-disks.md in these ways:
 
 * Debian's packages are on the disk beforehand, and ours have only the programs, the units and the installation hook.
 * The service's address is 192.0.2.50, on the same link.
@@ -15,17 +15,10 @@ from guide import page
 from rig.bmc import PASSWORD
 from rig.checks import require
 from service.client import SERVICE_ADDRESS
-from service.site import REPOSITORY
 
 from .pair import Machine, Pair
 
 REPEAT = "# repeat until it shows: "
-
-
-def commands_of(file: str, section: str = "") -> list[page.Line]:
-    """Those of the whole page, or of the section with that title."""
-    text = (REPOSITORY / "docs" / file).read_text()
-    return page.lines(text.split(f"\n## {section}\n")[1].split("\n## ")[0] if section else text)
 
 
 class Reader:

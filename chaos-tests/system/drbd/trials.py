@@ -8,6 +8,7 @@ from dataclasses import replace
 from functools import partial
 from itertools import cycle, islice
 
+from guide.page import commands_of
 from proofs.cluster import POLICY
 from rig.checks import require
 from rig.normal_work import expect_no_alarm
@@ -18,7 +19,7 @@ from sites import tools
 from . import faults
 from .faults import FAST_RESYNC, RESOURCE_FILE
 from .pair import INSTANCE, Machine, Pair
-from .reader import Reader, commands_of
+from .reader import Reader
 
 HANDLER = "/usr/bin/ha-agent drbd fence-peer"
 HELPER_PARAMETER = "/sys/module/drbd/parameters/usermode_helper"

@@ -1,11 +1,12 @@
-"""Reads the commands and the inventory from docs/getting-started.md."""
+"""Reads the commands of the manual's pages."""
 
 import re
 from dataclasses import dataclass
 from pathlib import Path
 
-PAGE = Path(__file__).resolve().parents[3] / "docs/getting-started.md"
-COMMANDS_MAX = 25
+DOCS = Path(__file__).resolve().parents[3] / "docs"
+# The steps of two-servers.md with which the other guides begin.
+FIRST_STEPS = ("1. Install", "2. Start the cluster")
 
 
 @dataclass(frozen=True)
@@ -41,6 +42,9 @@ def lines(text: str) -> list[Line]:
     return found
 
 
-def inventory(text: str) -> str:
-    [only] = blocks(text, "toml")
-    return only
+def commands_of(file: str, *sections: str) -> list[Line]:
+    """Those of the whole page, or of the sections with these titles."""
+    text = (DOCS / file).read_text()
+    if not sections:
+        return lines(text)
+    return [line for title in sections for line in lines(text.split(f"\n## {title}\n")[1].split("\n## ")[0])]

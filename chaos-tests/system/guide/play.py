@@ -1,4 +1,4 @@
-"""Types the commands of docs/getting-started.md as they are written, and looks at the machines to see that they did what it says.
+"""Types the commands of docs/several-servers.md as they are written, and looks at the machines to see that they did what it says.
 
 play.py play FIRST_LINE STAGES
 play.py ssh MACHINE [COMMAND]
@@ -17,6 +17,7 @@ from rig.bmc import PASSWORD
 from rig.checks import Failed, require
 
 import page
+import several_servers
 from machines import ADDRESSES, RUN, SERVERS, ask, console, is_on
 from terminal import Ended, attempt, run, ssh, succeeds, type_in, until
 
@@ -78,7 +79,7 @@ def enter(name: str, command: str) -> Ended:
         # udev is faster than a reader, but not than this test.
         until(f"{device[0]} appears", lambda: succeeds(name, f"test -b {device[0]}"))
     if file := re.search(r"apply -f (\S+)", command):
-        run(name, f"cat > {file[1]}", page.inventory(page.PAGE.read_text()))
+        run(name, f"cat > {file[1]}", several_servers.inventory())
     return type_in(name, pasted(name, command))
 
 
@@ -164,10 +165,10 @@ STAGES: dict[str, Callable[[], None]] = {"rejoin": rejoin, "power-cut": power_cu
 
 def main(first: int, stages: list[str]) -> None:
     require(set(stages) <= set(STAGES), f"STAGES takes: {' '.join(STAGES)}")
-    lines = page.lines(page.PAGE.read_text())
+    lines = several_servers.commands()
     count = sum(line.count() for line in lines)
     say(f"the guide has {count} commands in {len(lines)} lines; typed on each machine, the lines are {sum(len(it.typed(SERVERS)) for it in lines)}")
-    require(count <= page.COMMANDS_MAX, f"the limit is {page.COMMANDS_MAX} commands")
+    require(count <= several_servers.COMMANDS_MAX, f"the limit is {several_servers.COMMANDS_MAX} commands")
     if not is_on("nas"):
         start_site()
     for number, line in enumerate(lines[first - 1 :], first):

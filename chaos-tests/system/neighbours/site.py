@@ -5,8 +5,9 @@ from contextlib import contextmanager
 
 from drbd.faults import RESOURCE_FILE
 from drbd.pair import Machine, Pair
-from drbd.reader import Reader, commands_of
+from drbd.reader import Reader
 from drbd.trials import change_policy, let_client_in
+from guide.page import commands_of
 from rig.checks import require
 from rig.wait import until
 from service.client import SERVICE_ADDRESS, Client

@@ -7,8 +7,9 @@ from contextlib import closing
 from pathlib import Path
 
 from drbd.pair import Pair
-from drbd.reader import Reader, commands_of
+from drbd.reader import Reader
 from drbd.trials import let_client_in
+from guide.page import commands_of
 from proofs.machine import WORK
 from rig import wait
 from rig.checks import Failed, require

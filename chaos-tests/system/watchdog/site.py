@@ -4,13 +4,12 @@ import os
 from pathlib import Path
 
 from drbd.pair import INSTANCE, Machine, Pair
-from drbd.reader import Reader, commands_of
+from drbd.reader import Reader
 from drbd.trials import speed_up_resynchronization
+from guide.page import FIRST_STEPS, commands_of
 from service.client import SERVICE_ADDRESS
 from sites import nas
 from sites.server import SLOWDOWN
-
-GUIDE = "own-disks.md"
 
 
 class MachineWithWatchdog(Machine):
@@ -23,18 +22,14 @@ class MachineWithWatchdog(Machine):
         self.write("/etc/iscsi/initiatorname.iscsi", f"InitiatorName=iqn.2026-01.example:{name}\n")
 
 
-def follow_guide(pair: Pair, *sections: str) -> None:
-    Reader(pair).follow([line for section in sections for line in commands_of(GUIDE, section)])
-
-
 class DrbdPair(Pair):
     def __init__(self, programs: Path, logs: Path) -> None:
         super().__init__(programs, logs, MachineWithWatchdog)
 
     def set_up(self) -> None:
-        follow_guide(self, "1. Install", "2. Set up DRBD")
+        Reader(self).follow(commands_of("two-servers.md", *FIRST_STEPS) + commands_of("own-disks.md", "Set up DRBD"))
         speed_up_resynchronization(self)
-        follow_guide(self, "3. Start the cluster", "4. Add the service")
+        Reader(self).follow(commands_of("own-disks.md", "Add the service"))
 
 
 class LunPair(Pair):
@@ -46,7 +41,7 @@ class LunPair(Pair):
 
     def set_up(self) -> None:
         self.nas.export(INSTANCE, luns=1, mib=256)
-        follow_guide(self, "1. Install", "3. Start the cluster")
+        Reader(self).follow(commands_of("two-servers.md", *FIRST_STEPS))
 
         self.on_both("systemctl enable --now iscsid")
         self.nodes[0].run(f"{nas.log_in(INSTANCE)}; mkfs.ext4 -q -d /var/lib/postgresql/15 {nas.device(INSTANCE, 1)}; {nas.log_out(INSTANCE)}")

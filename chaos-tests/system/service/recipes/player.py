@@ -34,7 +34,7 @@ from .recipe import Recipe
 from .writer import Writer
 
 NODES = {"node-1": "n1", "node-2": "n2"}
-# The pages add their volumes to the provider of Getting started.
+# The pages add their volumes to the provider of docs/several-servers.md.
 PROVIDER = f"""[[provider]]
     name = "nas"
     kind = "shared"
