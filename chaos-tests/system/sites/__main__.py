@@ -8,7 +8,7 @@ from rig import wait
 from rig.checks import Failed
 from rig.start import empty_folder, prepare_namespaces
 
-from . import claims, daily, lvm, mariadb, nfs, old_lvm, pacemaker, thin, zfs
+from . import claims, daily, lvm, mariadb, nfs, old_lvm, pacemaker, share, thin, zfs
 from .server import CACHE
 from .site import Site
 
@@ -26,6 +26,8 @@ def play(site: Site, trials: list[str], failovers: int) -> None:
         daily.play(site)
     if "claims" in trials:
         claims.play(site)
+    if "share" in trials:
+        share.play(site, failovers)
     if "zfs" in trials:
         zfs.play(site)
 

@@ -14,7 +14,7 @@ from rig import normal_work
 from rig.checks import Failed, require
 from rig.commands import shell
 from rig.wait import throughout, until
-from service.client import Client
+from service.client import Client, Commit
 from service.site import stage_programs
 
 from .nas import Nas, url
@@ -37,6 +37,10 @@ class Fault(Enum):
 
 def by_turns(count: int) -> Iterator[Fault]:
     return islice(cycle(Fault), count)
+
+
+def longest_outage(client: Client, first: Commit, last: Commit) -> float:
+    return max(client.outage_before(it) for it in client.commits[:] if first.at < it.at <= last.at)
 
 
 class Site:
@@ -137,11 +141,7 @@ class Site:
         activations = len(self.tables.activations)
         began = client.next_commit()
 
-        if fault is Fault.MOVE:
-            self.move()
-        else:
-            {Fault.HANG: old.hang, Fault.POWER_LOSS: old.power_off, Fault.LOST_LINK: old.cut_off}[fault]()
-            until(f"{old.name} is off", lambda: not old.is_on())
+        self.cause(fault, old)
         last = client.next_commit(time.time() + 1)
 
         if fault is not Fault.MOVE:
@@ -151,7 +151,15 @@ class Site:
         seen = self.tables.activations[activations:]
         require(seen == [new.name], f"only {new.name} should have activated the group, and once: {seen}")
         client.check_rows()
-        return max(client.outage_before(it) for it in client.commits[:] if began.at < it.at <= last.at)
+        return longest_outage(client, began, last)
+
+    def cause(self, fault: Fault, active: Node) -> None:
+        """Returns once the instance has moved, or the node is off."""
+        if fault is Fault.MOVE:
+            self.move()
+        else:
+            {Fault.HANG: active.hang, Fault.POWER_LOSS: active.power_off, Fault.LOST_LINK: active.cut_off}[fault]()
+            until(f"{active.name} is off", lambda: not active.is_on())
 
     def release(self, node: Node) -> None:
         """Makes a fenced node a spare again."""

@@ -1,4 +1,4 @@
-"""Follows the logical volumes in the nodes' kernels, to find a moment at which two running nodes had some."""
+"""Follows the logical volumes or the mounted shares in the nodes' kernels, to find a moment at which two running nodes had some."""
 
 import socket
 import threading
@@ -10,9 +10,9 @@ from .server import TABLES_PORT, Node
 
 
 class Tables:
-    """The trials have one volume group at a time. A node that hangs keeps its logical volumes until it is off."""
+    """The trials have one volume group or share at a time. A node that hangs keeps its volumes until it is off."""
 
-    def __init__(self, nodes: list[Node]) -> None:
+    def __init__(self, nodes: list[Node], port: int = TABLES_PORT) -> None:
         self._nodes = {node.name: node for node in nodes}
         self._active: dict[str, list[str]] = {}
         self.overlaps: list[str] = []
@@ -20,13 +20,13 @@ class Tables:
         self.activations: list[str] = []
 
         self._reports = socket.socket(type=socket.SOCK_DGRAM)
-        self._reports.bind((HOST_ON_SAN, TABLES_PORT))
+        self._reports.bind((HOST_ON_SAN, port))
         self._thread = threading.Thread(target=self._follow, daemon=True)
         self._thread.start()
 
     def check(self) -> None:
         require(self._thread.is_alive(), "the nodes' reports are no longer read")
-        require(not self.overlaps, f"logical volumes were active on two running nodes: {self.overlaps}")
+        require(not self.overlaps, f"volumes were active on two running nodes: {self.overlaps}")
 
     def forget(self, node: Node) -> None:
         """Call this before a node is powered on again."""
