@@ -63,6 +63,8 @@ pub enum Invocation {
     HasConnected(PathBuf),
     /// For the unit by which the holder delays a shutdown. Names the holder's `run_dir`.
     AwaitMove(PathBuf),
+    /// For the package's upgrade. Succeeds if the agents would start with this configuration.
+    ReadConfig(PathBuf),
     Forget(PathBuf),
     Spare(PathBuf),
     ReportDown(DownReport, PathBuf),
@@ -107,6 +109,7 @@ impl Invocation {
         match arguments {
             [verb, device] if verb == "has-connected" => return Ok(Invocation::HasConnected(device.into())),
             [verb, run_dir] if verb == "await-move" => return Ok(Invocation::AwaitMove(run_dir.into())),
+            [verb, file] if verb == "read-config" => return Ok(Invocation::ReadConfig(file.into())),
             _ => {}
         }
 

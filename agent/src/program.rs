@@ -46,6 +46,7 @@ pub fn main() -> ExitCode {
             return ExitCode::from(u8::from(!hold::storage::udev::has_connected(&device)));
         }
         Ok(Invocation::AwaitMove(run_dir)) => hold::await_move(&run_dir).map_err(Into::into),
+        Ok(Invocation::ReadConfig(file)) => read(&file).map(drop),
         Ok(Invocation::Forget(file)) => read(&file).and_then(|config| print(&hold::forget(&config)?)),
         Ok(Invocation::Spare(file)) => spare(&file),
         Ok(Invocation::ReportDown(reason, file)) => read(&file).and_then(|config| {

@@ -9,6 +9,7 @@ after_install() {
     if [ -e "/usr/lib/sysusers.d/$package.conf" ]; then systemd-sysusers "$package.conf"; fi
     systemd-tmpfiles --create "$package.conf"
     if has_systemd; then systemctl daemon-reload; fi
+    if [ "$package" = ha-agent ] && has_systemd && ! agents_would_start; then return 0; fi
     for unit in $units; do
         case $unit in ha-backup.*) continue ;; esac # a backup under way may finish
         if [ -f "/etc/systemd/system/$unit" ]; then
@@ -16,6 +17,19 @@ after_install() {
         fi
         if has_systemd && may_restart "$unit"; then restart_if_running "$unit"; fi
     done
+}
+
+# A running agent keeps the configuration that it has read. One that does not come back looks like a failed server, which is then fenced.
+agents_would_start() {
+    config=/etc/ha-agent/agent.toml
+    [ -e $config ] || return 0
+    if [ "$(systemctl show --value -p DynamicUser ha-agent.service)" = yes ] && [ -z "$(find -L $config -perm -o=r)" ]; then
+        echo "$config: ha-agent.service may not read it; run 'chmod o+r $config'" >&2
+    elif /usr/bin/ha-agent read-config $config; then
+        return 0
+    fi
+    echo "warning: the agents were not restarted. Correct the error above, and then install this package again." >&2
+    return 1
 }
 
 # The watchdog's unit refuses to be stopped, and starts again by itself.

@@ -85,6 +85,23 @@ def an_upgrade_restarts_the_holder_and_not_its_service() -> None:
     assert runs()[0] != holder and runs()[1] == service
 
 
+def an_upgrade_restarts_no_agent_that_would_not_come_back() -> None:
+    runs = "systemctl is-active ha-agent ha-agent-hold; systemctl show --value -p InvocationID ha-agent ha-agent-hold"
+    before = second.run(runs)
+
+    for mistake, words, correction in [
+        ("echo 'intervall = 1' >>", "intervall", "sed -i /intervall/d"),
+        ("chmod 600", "may not read it", "chmod 644"),
+    ]:
+        said = second.run(f"{mistake} /etc/ha-agent/agent.toml; dpkg --install ./next/ha-agent_*.deb 2>&1")
+        assert words in said and "the agents were not restarted" in said, said
+        assert second.run(runs) == before
+        second.run(f"{correction} /etc/ha-agent/agent.toml")
+
+    second.run("dpkg --install ./next/ha-agent_*.deb")
+    assert second.run(runs) != before
+
+
 def removal_disables_the_holder_and_deletes_only_its_drop_ins() -> None:
     drop_ins = "find /etc/systemd/system/web.service.d -type f -printf '%f\\n'"
     assert "ha-agent" in second.run(f"echo '[Unit]' > /etc/systemd/system/web.service.d/own.conf; {drop_ins}")
@@ -103,6 +120,7 @@ with site(WORK, {"node-1": "10.0.0.1", "node-2": "10.0.0.2"}) as hosts:
         a_member_does_not_start_without_its_mount,
         a_member_returns_after_a_power_cut_although_its_address_is_late,
         an_upgrade_restarts_the_holder_and_not_its_service,
+        an_upgrade_restarts_no_agent_that_would_not_come_back,
         removal_disables_the_holder_and_deletes_only_its_drop_ins,
     ]:
         print(f"\n=== {step.__name__.replace('_', ' ')}")
