@@ -10,7 +10,7 @@ use vocabulary::{Millis, WatchdogDevice};
 
 const CLASS: &str = "/sys/class/watchdog";
 /// For a watchdog that cannot be disarmed, when the node shuts down. It is the default of systemd's `RebootWatchdogSec`.
-const SHUTDOWN_TIMEOUT: Millis = Millis::secs(600);
+pub(super) const SHUTDOWN_TIMEOUT: Millis = Millis::secs(600);
 
 pub(super) struct ArmedDevice {
     kernel: KernelWatchdog,

@@ -1,6 +1,6 @@
 //! The feeder's loop. It may be killed at any moment: the watchdog then stays armed, and the next process goes on with the saved lease.
 
-use super::device::ArmedDevice;
+use super::device::{ArmedDevice, SHUTDOWN_TIMEOUT};
 use super::grants::{GrantClient, Members};
 use super::settings::{self, WatchdogSettings};
 use super::shared_file::{SharedFile, armed_file, state_file, task_file};
@@ -101,6 +101,7 @@ struct Process {
     armed: Option<ArmedDevice>,
     /// The watchdog that the last process had open. It may still be running, whatever is chosen now.
     inherited: Option<WatchdogSettings>,
+    started_at: Millis,
     armed_file: SharedFile<Option<WatchdogSettings>>,
     /// Why the watchdog is not armed, or was not fed.
     fault: Option<String>,
@@ -141,6 +142,7 @@ impl Process {
             chosen: chosen_watchdog(config_file),
             armed: None,
             inherited: inherited.flatten(),
+            started_at: now(),
             armed_file,
             fault: None,
             task_file: task_file(&run_dir, boot),
@@ -226,8 +228,7 @@ impl Process {
         }
         self.disarm_if_given_up()?;
 
-        let inherited = self.inherited.take();
-        let wanted = self.wanted_settings(inherited);
+        let wanted = self.wanted_settings();
         let now = now();
         if !self.feeder.may_feed(now) {
             return Ok(());
@@ -235,16 +236,24 @@ impl Process {
 
         match (&mut self.armed, wanted) {
             (Some(armed), _) if has_passed(FEED_EVERY, armed.fed_at) => armed.feed(now)?,
-            (None, Some(wanted)) => self.armed = Some(ArmedDevice::arm(&wanted, now)?),
+            (None, Some(wanted)) => {
+                self.armed = Some(ArmedDevice::arm(&wanted, now)?);
+                self.inherited = None;
+            }
             (Some(_), _) | (None, None) => {}
         }
         Ok(())
     }
 
     /// A lease keeps the watchdog of its terms.
-    fn wanted_settings(&self, inherited: Option<WatchdogSettings>) -> Option<WatchdogSettings> {
+    fn wanted_settings(&self) -> Option<WatchdogSettings> {
         let of_lease = self.feeder.lease().map(|it| WatchdogSettings::of(&it.terms.device));
-        of_lease.or(inherited).or_else(|| self.chosen.clone().ok())
+        of_lease.or_else(|| self.running_inherited()).or_else(|| self.chosen.clone().ok())
+    }
+
+    /// The inherited watchdog, while it may be running. One that cannot be disarmed may have been left with the long timeout of a shutdown.
+    fn running_inherited(&self) -> Option<WatchdogSettings> {
+        self.inherited.clone().filter(|it| !has_passed(it.timeout.max(SHUTDOWN_TIMEOUT), self.started_at))
     }
 
     fn disarm_if_given_up(&mut self) -> Result<(), String> {
@@ -296,7 +305,8 @@ impl Process {
             self.written = Some(state);
 
             let armed = self.armed.as_ref().map(|it| it.settings.clone());
-            self.journal.say("armed", self.armed_file.write(&armed).err().unwrap_or_default());
+            let running = armed.or_else(|| self.running_inherited());
+            self.journal.say("armed", self.armed_file.write(&running).err().unwrap_or_default());
         }
     }
 

@@ -36,7 +36,7 @@ pub(crate) fn state_file(run_dir: &Path, boot: BootId) -> SharedFile<FeederState
     SharedFile { path: run_dir.join("watchdog-state"), boot, content: PhantomData }
 }
 
-/// The watchdog that the feeder has open, if any.
+/// The watchdog that the feeder has open, or has yet to take over from its predecessor.
 pub(super) fn armed_file(run_dir: &Path, boot: BootId) -> SharedFile<Option<WatchdogSettings>> {
     SharedFile { path: run_dir.join("watchdog-armed"), boot, content: PhantomData }
 }

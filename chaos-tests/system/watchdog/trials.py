@@ -150,10 +150,13 @@ def watchdog_cannot_be_disarmed(pair: Pair, _: Client) -> None:
     spare.run("ha-agent watchdog enable; grep -x 1 /sys/class/watchdog/watchdog0/nowayout")
     boot = boot_of(spare)
 
-    spare.run("ha-agent watchdog disable; systemctl kill --signal KILL ha-agent-watchdog")
+    # The device is missing until the next feeder has ended its first round.
+    spare.run("""ha-agent watchdog disable; mv /dev/watchdog0 /dev/hidden
+        systemctl kill --signal KILL ha-agent-watchdog; rm /run/ha/watchdog-state
+        until test -e /run/ha/watchdog-state; do sleep 0.05; done; mv /dev/hidden /dev/watchdog0""")
     throughout(RESET_SECONDS * spare.slowdown, f"{spare.name} is not reset", lambda: boot_of(spare) == boot)
     spare.run("ha-agent watchdog enable")
-    print("ok: a watchdog with nowayout=1 is still fed after `disable` and a crash of the feeder")
+    print("ok: a watchdog with nowayout=1 is still fed after `disable` and a crash of the feeder, whose successor cannot open it at once")
 
 
 def without_bmcs(pair: Pair, client: Client) -> None:
