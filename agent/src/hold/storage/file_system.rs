@@ -158,12 +158,18 @@ pub fn warnings(source: &MountSource, mount: &Mount) -> Vec<String> {
     warnings
 }
 
+/// NFS 3 frees a node's locks only when that node has booted again. With NFS 4 they end with the node's lease, and Linux ignores these
+/// options (`nfs_fs_context_validate` in fs/nfs/fs_context.c).
 fn nfs_warning(mount: &Mount) -> Option<String> {
-    let mut options = mount.options.iter().flat_map(|it| it.as_str().split(','));
-    let has_local_locks = options.any(|it| ["nolock", "local_lock=all"].contains(&it));
-    (!has_local_locks).then(|| {
+    let has_any = |wanted: [&str; 2]| {
+        let mut options = mount.options.iter().flat_map(|it| it.as_str().split(','));
+        options.any(|it| wanted.contains(&it))
+    };
+
+    let has_lasting_locks = has_any(["vers=3", "nfsvers=3"]) && !has_any(["nolock", "local_lock=all"]);
+    has_lasting_locks.then(|| {
         format!(
-            "volume {} is NFS: a failed node's file locks can block the service for 90 s; if it locks files, mount with local_lock=all",
+            "volume {} is NFS 3, where a failed node keeps its file locks until it boots again; use NFS 4, or mount with local_lock=all",
             mount.volume
         )
     })

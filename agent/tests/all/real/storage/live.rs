@@ -492,8 +492,9 @@ fn nfs_is_in_use_while_any_namespace_or_open_file_has_it() {
     assert_eq!(lacks(&ours, &mount(""), Open), NONE);
     take(&other, "/b");
     let source = take(&ours, "/a");
-    assert_one(&warnings(&source, &mount("")), "file locks");
-    assert_eq!(warnings(&source, &mount("options = 'local_lock=all'")), NONE);
+    assert_eq!(warnings(&source, &mount("")), NONE);
+    assert_one(&warnings(&source, &mount("options = 'vers=3'")), "file locks");
+    assert_eq!(warnings(&source, &mount("options = 'vers=3,local_lock=all'")), NONE);
     assert_fails(check(&source, &mount("type = 'ext4'")), "is an NFS export");
 
     let namespace = OtherNamespace::start();
