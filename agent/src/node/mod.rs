@@ -12,5 +12,6 @@ pub mod kexec;
 pub(crate) mod mountinfo;
 pub(crate) mod process;
 pub(crate) mod program;
+pub(crate) mod text;
 pub(crate) mod unit_name;
 pub mod watched;

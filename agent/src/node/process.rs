@@ -2,6 +2,7 @@
 //! storage that does not answer.
 
 use super::file::entries;
+use super::text::without_controls;
 use nix::errno::Errno;
 use nix::mount::{MntFlags, umount2};
 use nix::sched::{CloneFlags, setns, unshare};
@@ -49,7 +50,7 @@ impl Process {
 
     /// The process has chosen it, so it is cleared of control characters.
     pub(crate) fn name(self) -> String {
-        self.text("comm").trim_end().replace(char::is_control, "?")
+        without_controls(self.text("comm").trim_end())
     }
 
     pub(crate) fn parent(self) -> Option<Process> {
@@ -162,7 +163,7 @@ fn units_in(cgroups: &str) -> Vec<String> {
 
     let units = path.split('/').filter(|it| it.ends_with(".service") || it.ends_with(".scope"));
     // systemd puts `_` before a name that could be one of the kernel's files.
-    units.map(|it| it.strip_prefix('_').unwrap_or(it).replace(char::is_control, "?")).collect()
+    units.map(|it| without_controls(it.strip_prefix('_').unwrap_or(it))).collect()
 }
 
 #[cfg(test)]

@@ -3,6 +3,7 @@
 use crate::node::file::entries;
 use crate::node::mountinfo::{self, MountLine};
 use crate::node::process::Process;
+use crate::node::text::without_controls;
 use crate::node::{fstab, unit_name};
 use holder::{MountReading, MountSource, VolumeConnection};
 use nix::sys::stat::major;
@@ -160,7 +161,7 @@ impl MountEntry {
 
     /// The path for a message: with its spaces, and without control characters.
     fn readable_path(&self) -> String {
-        self.path.replace(r"\040", " ").replace(char::is_control, "?")
+        without_controls(&self.path.replace(r"\040", " "))
     }
 }
 

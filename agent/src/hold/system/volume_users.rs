@@ -6,6 +6,7 @@
 use super::mounts::{self, MountTable, VolumeMount};
 use super::systemd::{self, Group};
 use crate::node::process::Process;
+use crate::node::text::without_controls;
 use holder::{VolumeConnection, units_and_check};
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
@@ -178,5 +179,5 @@ fn describe(users: &[User]) -> Vec<String> {
 }
 
 fn shown(path: &Path) -> String {
-    path.to_string_lossy().replace(char::is_control, "?")
+    without_controls(&path.to_string_lossy())
 }
