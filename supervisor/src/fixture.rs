@@ -181,26 +181,10 @@ check = { tcp = 5432 }
 /// The report of a holder process that has the instance `orders`.
 pub(crate) fn holding(state: ServiceState, reached: Option<Milestone>, epoch: Epoch) -> HolderStatus {
     let holding = Holding {
-        instance: name("orders"),
-        epoch,
         volumes: [Volume { provider: name("nas"), volume: name("orders") }].into(),
         addresses: [name("192.0.2.50")].into(),
         reached,
-        state,
-        owners: Owners::default(),
-        unreserved: Default::default(),
-        is_address_taken: false,
-        obstacle: None,
-        failed_stops: Default::default(),
-        wwids: Default::default(),
-        warnings: vec![],
-        faults: vec![],
-        parts: vec![],
-        restarted: None,
-        is_shutting_down: false,
-        escalation: None,
-        other_users: None,
-        stale: None,
+        ..Holding::new(name("orders"), epoch, state)
     };
     HolderStatus { holding: Some(holding), ..HolderStatus::default() }
 }

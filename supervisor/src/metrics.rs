@@ -461,7 +461,7 @@ fn describe_node_states(gauges: &mut GaugeText, state: &ClusterState) {
     let verdicts = state
         .nodes
         .iter()
-        .map(|(name, it)| Series::one([("node", name.as_str()), ("verdict", &variant_name(&it.verdict))]));
+        .map(|(name, it)| Series::one([("node", name.as_str()), ("verdict", &variant_name(&it.health()))]));
     gauges.add("ha_node_verdict", "1 for the node's current health; `gray` means degraded.", verdicts);
 }
 

@@ -342,26 +342,16 @@ impl<Target> HoldRecord<Target> {
         let volume_warnings = self.volumes.iter().flat_map(|it| &it.warnings);
         let wwid = |it: &TakenVolume<Target>| Some((it.wanted.mount.volume.clone(), it.wwid.clone()?));
         Holding {
-            instance: self.service.instance.clone(),
-            epoch: self.epoch,
             volumes: self.mounts().map(ServiceMount::volume).collect(),
             addresses: self.all_addresses().map(|it| it.address.ip).collect(),
             reached: self.reached,
-            state: self.state(),
             owners: self.owners.clone(),
             warnings: self.warnings.iter().chain(volume_warnings).cloned().collect(),
             is_address_taken: self.is_address_taken && self.stage == HoldStage::Taking,
-            unreserved: Default::default(),
-            obstacle: None,
             failed_stops: self.failed_stops.values().cloned().collect(),
             wwids: self.volumes.iter().filter_map(wwid).collect(),
-            faults: vec![],
-            parts: vec![],
             restarted: self.restarted.filter(|it| *it > LogIndex::default()),
-            other_users: None,
-            is_shutting_down: false,
-            escalation: None,
-            stale: None,
+            ..Holding::new(self.service.instance.clone(), self.epoch, self.state())
         }
     }
 

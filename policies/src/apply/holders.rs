@@ -336,29 +336,14 @@ mod tests {
 
     fn holds(epoch: u64) -> HolderStatus {
         let holding = Holding {
-            instance: "db".parse().unwrap(),
-            epoch: Epoch(epoch),
             volumes: [Volume { provider: "nas".parse().unwrap(), volume: "a".parse().unwrap() }].into(),
             addresses: ["192.0.2.50".parse().unwrap()].into(),
             reached: Some(Milestone::UnitsStarted),
-            state: ServiceState::Running,
             owners: Owners {
                 users: [("postgres".to_owned(), 101), ("x; id".to_owned(), 102)].into(),
                 ..Owners::default()
             },
-            unreserved: Default::default(),
-            is_address_taken: false,
-            obstacle: None,
-            failed_stops: Default::default(),
-            wwids: Default::default(),
-            warnings: vec![],
-            faults: vec![],
-            parts: vec![],
-            restarted: None,
-            is_shutting_down: false,
-            escalation: None,
-            other_users: None,
-            stale: None,
+            ..Holding::new("db".parse().unwrap(), Epoch(epoch), ServiceState::Running)
         };
         HolderStatus { holding: Some(holding), ..HolderStatus::default() }
     }

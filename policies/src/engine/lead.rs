@@ -284,10 +284,11 @@ impl Engine {
             let Some(judgement) = self.judgement(record, now) else { return is_unguarded };
             judgement.track_degraded(name, &mut self.leader_state, now);
 
-            // Nobody waits for the return of a node that may be off on purpose.
+            // A node that may be off on purpose is not suspected, and nobody waits for its return.
             let may_be_silent = self.state.may_be_silent(record);
-            let is_shown =
-                |reason: &Waiting| !(may_be_silent && matches!(reason, Waiting::ExpectedBack { .. }));
+            let is_about_silence =
+                |it: &Waiting| matches!(it, Waiting::Probing | Waiting::ExpectedBack { .. });
+            let is_shown = |reason: &Waiting| !(may_be_silent && is_about_silence(reason));
             if let Some(reason) = judgement.waiting.filter(is_shown) {
                 waiting.entry(Subject::Node(name.clone())).or_default().push(reason);
             }

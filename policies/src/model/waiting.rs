@@ -20,6 +20,15 @@ pub(crate) const RETURN_TIME: Millis = Millis(30_000);
 /// Maximum number of spares in a shortened reason. A large cluster can have a thousand that do not fit.
 const SPARES_NAMED_MAX: usize = 10;
 
+/// Why DRBD holds back the writes to a volume, if that is no fault of the primary's own disk.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(rename_all = "snake_case")]
+pub enum ReplicaWait {
+    Suspended,
+    PeersDisk,
+    PeerOrLink,
+}
+
 /// What a reason is about.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Subject {
@@ -267,7 +276,14 @@ pub enum Waiting {
     /// A dependency fails on the node. The spares' tests have not ended, or the fault has not lasted long enough.
     SparesTesting { node: NodeId, dependency: Dependency },
     /// The dependency fails on a spare too, and works on none. The spare is not named to an owner.
-    SharedFault { node: NodeId, dependency: Dependency, spare: Option<NodeId> },
+    SharedFault {
+        node: NodeId,
+        dependency: Dependency,
+        spare: Option<NodeId>,
+        /// Set if the spare has found no fault itself, but is the peer of a DRBD volume that waits. From cluster level 5 on.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        replica_wait: Option<ReplicaWait>,
+    },
     /// The node gets this long to recover from an outage that was not its own, or may not have been.
     Recovering { node: NodeId, max: Millis },
     /// A dependency fails on the node, and there is nothing to compare that with.

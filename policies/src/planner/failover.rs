@@ -278,7 +278,7 @@ impl<'a> PlanContext<'a> {
             || (has_no_errors && has(PlanProgress::Attempt))
             || reasons.iter().any(|it| self.are_neighbours_leaving(it));
         let obstacle = reasons.iter().rfind(|it| it.properties().progress == PlanProgress::Stuck);
-        let reason = if goes_on { None } else { obstacle.map(Waiting::to_string) };
+        let reason = if goes_on { None } else { obstacle.map(|it| plan.wait_text(it)) };
 
         match (is_overdue && !has(PlanProgress::Unlimited), &plan.stuck, reason) {
             (true, stuck, Some(reason)) if stuck.as_ref() != Some(&reason) => {

@@ -40,13 +40,14 @@ struct Service<'a> {
 impl Service<'_> {
     fn escalations(&self) -> Vec<Escalation> {
         let is_move = |it: &Escalation| it.step == EscalationStep::Move;
-        let of_holder = self.holders_escalation().filter(|it| !is_move(it) || self.would_move());
+        let is_taken = |it: &Escalation| !is_move(it) || self.would_move();
+        let of_holder = self.holders_escalation().filter(is_taken);
 
         let plan = self.state.plan_of_instance(&self.record.instance.name);
         let of_leader = match plan.filter(|it| it.service_start().is_none()) {
             Some(plan) => self.fence_after_stop(plan),
-            None if of_holder.as_ref().is_some_and(is_move) || !self.would_move() => None,
-            None => self.pending_move(),
+            None if of_holder.as_ref().is_some_and(is_move) => None,
+            None => self.pending_move().filter(is_taken),
         };
 
         of_holder.into_iter().chain(of_leader).collect()

@@ -187,10 +187,13 @@ fn fence(plan: &Plan) -> Option<String> {
 fn outcome(state: &ClusterState, plan: &Plan) -> Option<String> {
     let (instance, spare) = plan.decision.instance.as_ref().zip(plan.decision.spare.as_ref())?;
 
-    let outcome = match (plan.phase, state.downtime(plan).text()) {
+    let downtime = state.downtime(plan);
+    let outcome = match (plan.phase, downtime.text()) {
         (Phase::Replaced, _) | (Phase::Failed, None) => format!("{instance} did not start on {spare}"),
-        (_, Some(downtime)) => {
-            format!("{instance} was started on {spare}, and its clients waited {downtime}")
+        (_, Some(length)) => {
+            // A service may answer before its unit has started, and a client may retry later.
+            let about = if downtime.is_exact { "about " } else { "" };
+            format!("{instance} was started on {spare}, and its clients waited {about}{length}")
         }
         (Phase::Done, None) if plan.decision.stays_stopped => {
             format!("{instance} was moved to {spare}, and stays stopped")

@@ -505,8 +505,7 @@ impl<'a> Case<'a> {
     /// True if a failed node that answers probes has fallen silent since its verdict, or is heard again. Only the evidence tells the log
     /// whether its holder's last report still counts.
     fn has_outdated_evidence(&self, new: &Verdict, votes: &Votes) -> bool {
-        let is_reachable = |verdict: &Verdict| matches!(verdict, Verdict::Failed(it) if it.is_reachable());
-        if !is_reachable(&self.record.verdict) || !is_reachable(new) {
+        if !self.record.verdict.is_failed_but_reachable() || !new.is_failed_but_reachable() {
             return false;
         }
 

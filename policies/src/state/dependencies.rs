@@ -7,6 +7,7 @@
 mod moves;
 mod replicas;
 
+use crate::model::waiting::ReplicaWait;
 use crate::model::{Verdict, Waiting};
 use crate::state::{ClusterState, InstanceRecord, NetworkRecord, NodeRecord, NodeState};
 use serde::{Deserialize, Serialize};
@@ -122,6 +123,7 @@ pub(crate) enum Comparison<'a> {
         spare: &'a NodeId,
         dependency: &'a Dependency,
         why: &'a str,
+        replica_wait: Option<ReplicaWait>,
     },
     Unknown {
         dependency: &'a Dependency,
@@ -200,8 +202,9 @@ impl<'a> Comparison<'a> {
             Comparison::Testing { dependency } => {
                 Err(Waiting::SparesTesting { node, dependency: dependency.clone() })
             }
-            Comparison::Shared { spare, dependency, .. } => {
-                Err(Waiting::SharedFault { node, dependency: dependency.clone(), spare: Some(spare.clone()) })
+            Comparison::Shared { spare, dependency, replica_wait, .. } => {
+                let (dependency, spare) = (dependency.clone(), Some(spare.clone()));
+                Err(Waiting::SharedFault { node, dependency, spare, replica_wait })
             }
             Comparison::Unknown { dependency, why } => {
                 Err(Waiting::UnknownFault { node, dependency: dependency.clone(), why })
@@ -330,7 +333,7 @@ impl ClusterState {
             match spare_result(faults, counts, finding_of) {
                 SpareResult::Works(fault) => drop(working.insert(spare, fault)),
                 SpareResult::Fails { dependency, why } => {
-                    shared.get_or_insert(Comparison::Shared { spare, dependency, why });
+                    shared.get_or_insert(Comparison::Shared { spare, dependency, why, replica_wait: None });
                 }
                 SpareResult::Pending => is_pending = true,
                 SpareResult::Untestable { why } => {

@@ -169,6 +169,14 @@ impl Indexed for NodeRecord {
 }
 
 impl NodeRecord {
+    /// The verdict for people. A quarantined node is not judged, so one that was fenced by an order would stay healthy.
+    pub fn health(&self) -> Verdict {
+        match (&self.state, &self.verdict) {
+            (NodeState::Quarantined { .. }, Verdict::Healthy) => Verdict::Unknown,
+            (_, verdict) => verdict.clone(),
+        }
+    }
+
     /// How often the node was recently fenced for a failure, if that is more than the policy allows for a spare.
     pub(crate) fn excess_strikes(&self, spares: &Spares, now: Wall) -> Option<usize> {
         let count = self.recent_strikes(spares, now);

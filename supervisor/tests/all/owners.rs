@@ -317,7 +317,12 @@ fn view(plan: PlanId) -> View {
         Waiting::Strays { node: node(), what: text() },
         Waiting::PartMissing { node: node(), what: "volume orders".to_owned(), why: Some(text()) },
         Waiting::UnknownFault { node: node(), dependency: dependency(), why: text() },
-        Waiting::SharedFault { node: node(), dependency: dependency(), spare: Some(name("n4")) },
+        Waiting::SharedFault {
+            node: node(),
+            dependency: dependency(),
+            spare: Some(name("n4")),
+            replica_wait: None,
+        },
     ];
     let result =
         |finding| CheckResult { check: Arc::new(check.clone()), finding, age: Millis(1), lasting: Millis(1) };

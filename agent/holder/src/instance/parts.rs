@@ -192,6 +192,8 @@ impl<Target: Clone> HeldInstance<Target> {
         let how = match self.supervisor.read_unit(unit, round, tasks).map(|it| it.activity) {
             Err(why) => return unknown(why),
             Ok(Activity::Active) => return (PartCondition::Up, None),
+            // It still has its processes.
+            Ok(Activity::Deactivating) if self.is_giving_up() => return (PartCondition::Up, None),
             Ok(_) if self.is_giving_up() => return self.not_set_up(),
             Ok(Activity::Activating) => return (PartCondition::Starting, None),
             Ok(Activity::Deactivating) => None,

@@ -69,26 +69,9 @@ impl Holder {
 impl HolderSnapshot {
     fn status(self) -> HolderStatus {
         let holding = |epoch, state| Holding {
-            instance: instance(0),
-            epoch,
             volumes: [Volume { provider: "p".parse().unwrap(), volume: "v1".parse().unwrap() }].into(),
-            addresses: [].into(),
             reached: Some(Milestone::CheckPassed),
-            state,
-            owners: Owners::default(),
-            unreserved: Default::default(),
-            is_address_taken: false,
-            obstacle: None,
-            failed_stops: Default::default(),
-            wwids: Default::default(),
-            warnings: vec![],
-            faults: vec![],
-            parts: vec![],
-            restarted: None,
-            is_shutting_down: false,
-            escalation: None,
-            other_users: None,
-            stale: None,
+            ..Holding::new(instance(0), epoch, state)
         };
         let (holding, released) = match self.stage {
             HolderPhase::Empty { released } => (None, released),

@@ -1,9 +1,9 @@
 //! How long a failover's instance was down, as every view states it.
 
-use super::{Evidence, Phase, Plan};
+use super::{Phase, Plan};
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
-use vocabulary::{Milestone, Millis, Observation, Wall};
+use vocabulary::{Milestone, Millis, Wall};
 
 /// The time in which an instance did not serve its clients, as far as the cluster has seen it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
@@ -26,17 +26,6 @@ impl Downtime {
     pub fn text(&self) -> Option<String> {
         let at_least = if self.is_exact { "" } else { "at least " };
         Some(format!("{at_least}{}", self.length()?.rounded()))
-    }
-}
-
-impl Evidence {
-    /// The time of the node's last heartbeat, if this is the evidence of a verdict at `judged`.
-    pub fn last_heartbeat(&self, judged: Wall) -> Wall {
-        let silences = self.members.values().filter_map(|observation| match observation {
-            Observation::Silent { lasting, .. } => Some(lasting.0),
-            Observation::Alive { .. } | Observation::ReportedDown(_) => None,
-        });
-        Wall(judged.0.saturating_sub(silences.max().unwrap_or(0)))
     }
 }
 

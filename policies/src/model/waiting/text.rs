@@ -1,6 +1,6 @@
 //! The words for each reason. The alternate form, `{:#}`, leaves out the advice.
 
-use super::{RETURN_TIME, Waiting, writes_after};
+use super::{RETURN_TIME, ReplicaWait, Waiting, writes_after};
 use crate::model::waiting::write_would_abstain;
 use crate::policy::After;
 use crate::policy::window::{minute, second};
@@ -11,6 +11,17 @@ use vocabulary::*;
 /// Writes advice on the next step. The `{:#}` format omits it, because the list of problems gives its own advice.
 fn advise(f: &mut fmt::Formatter<'_>, step: fmt::Arguments<'_>) -> fmt::Result {
     if f.alternate() { Ok(()) } else { f.write_fmt(step) }
+}
+
+impl ReplicaWait {
+    /// It follows the name of the peer.
+    pub(crate) fn text(self) -> &'static str {
+        match self {
+            ReplicaWait::Suspended => "DRBD has suspended the writes",
+            ReplicaWait::PeersDisk => "DRBD waits for the disk of that node",
+            ReplicaWait::PeerOrLink => "DRBD waits for that node, or for the link to it",
+        }
+    }
 }
 
 impl fmt::Display for Waiting {
@@ -334,7 +345,16 @@ impl fmt::Display for Waiting {
             Waiting::SparesTesting { node, dependency } => {
                 write!(f, "{dependency} fails on {node}; the spares are testing whether it works for them")
             }
-            Waiting::SharedFault { node, dependency, spare } => {
+            Waiting::SharedFault { node, dependency, spare, replica_wait: Some(wait) } => {
+                let peer = spare.as_ref().map_or_else(|| "its peer".to_owned(), ToString::to_string);
+                write!(
+                    f,
+                    "{dependency} stalls on {node}, and a move would not help ({peer}: {})",
+                    wait.text()
+                )?;
+                advise(f, format_args!("; see `drbdadm status` on both nodes"))
+            }
+            Waiting::SharedFault { node, dependency, spare, replica_wait: None } => {
                 let spare = spare.as_ref().map_or_else(|| "a spare".to_owned(), |it| format!("spare {it}"));
                 write!(f, "{dependency} fails on {node} and on {spare}, so a move would not help")?;
                 let place = if dependency.is_storage() { "storage" } else { "network" };

@@ -119,7 +119,7 @@ impl ProblemContext<'_> {
             }
             (None, Some(stuck)) => {
                 // The stored message includes advice; only the leader still has the structured reason.
-                let reason = reasons.iter().find(|why| why.to_string() == *stuck);
+                let reason = reasons.iter().find(|why| plan.wait_text(why) == *stuck);
                 let mut text = reason.map_or_else(|| stuck.clone(), |why| self.text([why], None));
 
                 // A holder whose volume hangs reports no error, so only the comparison with other nodes says what is wrong.

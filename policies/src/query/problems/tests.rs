@@ -108,26 +108,10 @@ impl Cluster {
 
 fn holding(state: ServiceState) -> Holding {
     Holding {
-        instance: name("shop"),
-        epoch: Epoch(1),
         volumes: [Volume { provider: name("nas"), volume: name("db") }].into(),
         addresses: [name("192.0.2.50")].into(),
         reached: Some(Milestone::CheckPassed),
-        state,
-        owners: Owners::default(),
-        warnings: vec![],
-        is_address_taken: false,
-        unreserved: Default::default(),
-        obstacle: None,
-        failed_stops: Default::default(),
-        wwids: Default::default(),
-        faults: vec![],
-        parts: vec![],
-        restarted: None,
-        is_shutting_down: false,
-        escalation: None,
-        other_users: None,
-        stale: None,
+        ..Holding::new(name("shop"), Epoch(1), state)
     }
 }
 

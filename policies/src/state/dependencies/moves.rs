@@ -70,7 +70,7 @@ impl ClusterState {
     /// Why the instance's node must keep its power although it cannot stop, or its writes are stale: the storage may be failing for all.
     pub(crate) fn storage_outage(&self, record: &InstanceRecord) -> Option<Waiting> {
         let host = self.nodes.get(&record.node).filter(|host| !host.is_down())?;
-        let is_degraded = matches!(&host.verdict, Verdict::Failed(cause) if cause.is_reachable());
+        let is_degraded = host.verdict.is_failed_but_reachable();
         let recovery = record.recovering_from(OutageKind::Storage);
 
         // The workload's writes may stall before the holder reports a fault, and resume only some time after the volume works again.

@@ -5,6 +5,7 @@
 
 use super::{Comparison, Finding};
 use crate::model::Waiting;
+use crate::model::waiting::ReplicaWait;
 use crate::state::{ClusterState, InstanceRecord, NodeRecord};
 use vocabulary::*;
 
@@ -16,8 +17,13 @@ impl ClusterState {
         host: &NodeRecord,
         fault: &'a DependencyFault,
     ) -> Option<Comparison<'a>> {
-        let (spare, why) = self.replica_wait(record, host, self.compared_replica(record, fault)?)?;
-        Some(Comparison::Shared { spare, dependency: &fault.dependency, why })
+        let (spare, wait) = self.replica_wait(record, host, self.compared_replica(record, fault)?)?;
+        Some(Comparison::Shared {
+            spare,
+            dependency: &fault.dependency,
+            why: wait.text(),
+            replica_wait: Some(wait),
+        })
     }
 
     /// Set if DRBD holds back the writes to one of the instance's volumes, even if the holder has not reported that as a fault yet.
@@ -27,9 +33,13 @@ impl ClusterState {
         }
 
         record.replications.keys().find_map(|volume| {
-            let (spare, _) = self.replica_wait(record, host, volume)?;
-            let dependency = Dependency::Volume { volume: volume.clone() };
-            Some(Waiting::SharedFault { node: record.node.clone(), dependency, spare: Some(spare.clone()) })
+            let (spare, wait) = self.replica_wait(record, host, volume)?;
+            Some(Waiting::SharedFault {
+                node: record.node.clone(),
+                dependency: Dependency::Volume { volume: volume.clone() },
+                spare: Some(spare.clone()),
+                replica_wait: Some(wait),
+            })
         })
     }
 
@@ -39,7 +49,7 @@ impl ClusterState {
         record: &'a InstanceRecord,
         host: &NodeRecord,
         volume: &VolumeId,
-    ) -> Option<(&'a NodeId, &'static str)> {
+    ) -> Option<(&'a NodeId, ReplicaWait)> {
         let instance = &record.instance.name;
         let spare = &record.replications.get(volume)?.peer.as_ref()?.node;
 
@@ -55,16 +65,16 @@ impl ClusterState {
         let does_peers_disk_hang =
             peer.is_some_and(|peer| record.replications.keys().any(|it| hangs_on(peer, it)));
 
-        let why = if own.is_some_and(|it| it.is_suspended) {
-            "DRBD has suspended the writes"
+        let wait = if own.is_some_and(|it| it.is_suspended) {
+            ReplicaWait::Suspended
         } else if does_peers_disk_hang && !is_peer_given_up {
-            "DRBD waits for the disk of that node"
+            ReplicaWait::PeersDisk
         } else if own.is_some_and(|it| it.symptom == Some(ReplicaSymptom::PeerHangs)) {
-            "DRBD waits for that node, or for the link to it"
+            ReplicaWait::PeerOrLink
         } else {
             return None;
         };
-        Some((spare, why))
+        Some((spare, wait))
     }
 
     /// `None` unless the fault is that of a DRBD volume. It must not be a [shared one](Self::shared_replica_fault).

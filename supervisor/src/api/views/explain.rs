@@ -61,11 +61,9 @@ fn explain_node(facts: Facts<'_>, name: &NodeId) -> Option<Explanation> {
         sections.extend((!lines.is_empty()).then(|| section(question, lines, "nothing")));
     }
 
-    let mut reasons = facts.node_waiting(record);
-    for plan in plans.iter().filter(|plan| !plan.phase.is_over()) {
-        reasons.extend_from_slice(plan_waiting(facts, plan.id));
-    }
-    let mut waiting = facts.format_reasons(&reasons, Some(record));
+    let mut waiting = facts.format_reasons(&facts.node_waiting(record), Some(record));
+    let running = plans.iter().filter(|plan| !plan.phase.is_over());
+    waiting.extend(running.flat_map(|plan| facts.plan_waiting(plan, Some(record))));
     waiting.extend(facts.state.residents(name).filter_map(|it| awaited_stop(facts, it)));
 
     Some(finish(facts, format!("node/{name}"), node_summary(facts, record), waiting, sections))
@@ -79,7 +77,7 @@ fn node_summary(facts: Facts<'_>, record: &NodeRecord) -> String {
     let name = &record.node.name;
     let instances = Vec::from_iter(facts.residents(name));
     let mut summary =
-        format!("{name} is {}; health: {}", state_text(&record.state, &instances), record.verdict);
+        format!("{name} is {}; health: {}", state_text(&record.state, &instances), record.health());
 
     for resident in facts.state.residents(name) {
         let Some(health) = facts.state.service_health(resident) else { continue };
@@ -112,14 +110,8 @@ fn explain_instance(facts: Facts<'_>, name: &InstanceId) -> Option<Explanation> 
     if let Some(newest) = record.backups.last() {
         sections.push(section("backed up", backed_up(newest), "nothing"));
     }
-    let mut reasons = facts.view.instances.get(name).cloned().unwrap_or_default();
-    match plan.filter(|plan| !plan.phase.is_over()) {
-        Some(plan) => reasons.extend_from_slice(plan_waiting(facts, plan.id)),
-        None => reasons
-            .extend(facts.view.nodes.get(&record.node).into_iter().flat_map(|node| node.waiting.clone())),
-    }
-    let verdict_text = node.map_or_else(|| "unknown".to_owned(), |node| node.verdict.to_string());
-    let mut summary = format!("{name} is assigned to {}; node health: {verdict_text}", record.node);
+    let node_health = node.map(NodeRecord::health).unwrap_or_default();
+    let mut summary = format!("{name} is assigned to {}; node health: {node_health}", record.node);
     summary.extend(health.map(|health| format!("; service: {}", health.condition)));
     let neighbours = Vec::from_iter(facts.residents(&record.node).filter(|it| it != name));
     summary.extend(
@@ -135,7 +127,12 @@ fn explain_instance(facts: Facts<'_>, name: &InstanceId) -> Option<Explanation> 
         summary.push_str(&format!("; {by} requested its {what} ({reason})"));
     }
 
-    let mut waiting = facts.format_reasons(&reasons, node);
+    let mut waiting = facts.format_reasons(facts.view.instances.get(name).map_or(&[], Vec::as_slice), node);
+    if let Some(plan) = plan.filter(|plan| !plan.phase.is_over()) {
+        waiting.extend(facts.plan_waiting(plan, node));
+    } else if let Some(seen) = facts.view.nodes.get(&record.node) {
+        waiting.extend(facts.format_reasons(&seen.waiting, node));
+    }
     waiting.extend(awaited_stop(facts, record));
     Some(finish(facts, format!("instance/{name}"), summary, waiting, sections))
 }
@@ -157,17 +154,13 @@ fn explain_plan(facts: Facts<'_>, id: PlanId) -> Option<Explanation> {
     let to = plan.decision.spare.as_ref().map(|spare| format!(" to {spare}")).unwrap_or_default();
     let mut summary = format!("{id} {what}{to}: {}", plan.phase);
 
-    let reasons = facts.format_reasons(plan_waiting(facts, id), None);
+    let reasons = facts.plan_waiting(plan, None);
     if let Some(stuck) = &plan.stuck {
         summary.push_str("; stuck, needs an operator");
         let is_listed = reasons.iter().any(|reason| reason.starts_with(stuck));
         summary.extend((!is_listed).then(|| format!(": {stuck}")));
     }
     Some(finish(facts, format!("failover/{id}"), summary, reasons, planned(facts, plan)))
-}
-
-fn plan_waiting(facts: Facts<'_>, id: PlanId) -> &[Waiting] {
-    facts.view.plans.get(&id).map_or(&[][..], Vec::as_slice)
 }
 
 fn finish(

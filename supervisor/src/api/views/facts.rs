@@ -14,6 +14,7 @@ use ha_api::types::{
 };
 use policies::query::escalation::escalations;
 use policies::query::problems::{Advice, Remedy, failover_advice};
+use policies::query::wait_end::end_text;
 use policies::*;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -52,7 +53,7 @@ impl Facts<'_> {
             name: name.clone(),
             state: record.state.clone(),
             state_name: record.state.name().to_owned(),
-            verdict: record.verdict.clone(),
+            verdict: record.health(),
             power: self.power_of(name),
             instance: self.residents(name).next(),
             instances: self.residents(name).collect(),
@@ -95,12 +96,8 @@ impl Facts<'_> {
 
     /// Formats wait reasons, each with the time that it has left.
     pub(crate) fn format_reasons(&self, reasons: &[Waiting], node: Option<&NodeRecord>) -> Vec<String> {
-        reasons
-            .iter()
-            .map(|reason| {
-                format!("{reason}{}", policies::query::wait_end::end_text(reason, self.state, node, self.now))
-            })
-            .collect()
+        let text = |reason| format!("{reason}{}", end_text(reason, self.state, node, self.now));
+        reasons.iter().map(text).collect()
     }
 
     /// Builds the response to `node show`.
@@ -151,7 +148,7 @@ impl Facts<'_> {
         InstanceLine {
             name: name.clone(),
             node: record.node.clone(),
-            verdict: self.state.nodes.get(&record.node).map(|node| node.verdict.clone()).unwrap_or_default(),
+            verdict: self.state.nodes.get(&record.node).map(NodeRecord::health).unwrap_or_default(),
             epoch: record.epoch,
             policy: record.policy.clone(),
             failover,
@@ -222,7 +219,7 @@ impl Facts<'_> {
             entered: plan.entered.last().map_or(plan.at, |(_, at)| *at),
             downtime: self.downtime(plan),
             stuck: plan.stuck.clone(),
-            waiting: self.plan_waiting(plan.id),
+            waiting: self.plan_waiting(plan, None),
         }
     }
 
@@ -230,8 +227,10 @@ impl Facts<'_> {
         plan.decision.instance.is_some().then(|| self.state.downtime(plan))
     }
 
-    fn plan_waiting(&self, id: PlanId) -> Vec<String> {
-        self.view.plans.get(&id).map(|reasons| self.format_reasons(reasons, None)).unwrap_or_default()
+    /// Like [`Self::format_reasons`], for what a failover waits for.
+    pub(crate) fn plan_waiting(&self, plan: &Plan, node: Option<&NodeRecord>) -> Vec<String> {
+        let text = |reason| plan.wait_text(reason) + &end_text(reason, self.state, node, self.now);
+        self.view.plans.get(&plan.id).into_iter().flatten().map(text).collect()
     }
 
     /// Builds the response to `failover show`.
@@ -245,7 +244,7 @@ impl Facts<'_> {
         let advice = if can_abort { failover_advice(self.state, &plan) } else { vec![] };
         let next_steps = advice.iter().map(next_step).collect();
 
-        let (waiting, downtime) = (self.plan_waiting(id), self.downtime(&plan));
+        let (waiting, downtime) = (self.plan_waiting(&plan, None), self.downtime(&plan));
         Some(FailoverDetail { plan, downtime, waiting, confirmable, can_abort, next_steps, now: self.now })
     }
 

@@ -125,26 +125,12 @@ impl Service {
             (self.stage == Stage::StopFailed).then(|| format!("{instance}.service").parse().unwrap());
 
         Holding {
-            instance: instance.clone(),
-            epoch: self.epoch,
             volumes: [volume(instance)].into(),
-            addresses: [].into(),
             reached: Some(reached),
-            state,
-            owners: Owners::default(),
-            unreserved: Default::default(),
-            is_address_taken: false,
             obstacle: (self.stage == Stage::Blocked).then_some(Obstacle::Node),
             failed_stops: failed_stop.into_iter().collect(),
-            wwids: Default::default(),
-            warnings: vec![],
-            faults: vec![],
-            parts: vec![],
-            restarted: None,
-            is_shutting_down: false,
-            escalation: None,
             other_users: matches!(duty, Duty::Hold(it) if it.lists_users).then(Vec::new),
-            stale: None,
+            ..Holding::new(instance.clone(), self.epoch, state)
         }
     }
 }

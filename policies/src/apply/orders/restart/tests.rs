@@ -58,26 +58,9 @@ fn failed(why: &str) -> ServiceState {
 
 fn holding(state: ServiceState, restarted: Option<LogIndex>) -> HolderStatus {
     let holding = Holding {
-        stale: None,
-        instance: "shop".parse().unwrap(),
-        epoch: Epoch(1),
-        volumes: [].into(),
-        addresses: [].into(),
         reached: Some(Milestone::UnitsStarted),
-        state,
-        owners: Owners::default(),
-        unreserved: Default::default(),
-        is_address_taken: false,
-        obstacle: None,
-        failed_stops: Default::default(),
-        wwids: Default::default(),
-        warnings: vec![],
-        faults: vec![],
-        parts: vec![],
         restarted,
-        is_shutting_down: false,
-        escalation: None,
-        other_users: None,
+        ..Holding::new("shop".parse().unwrap(), Epoch(1), state)
     };
     HolderStatus { holding: Some(holding), inspected: Some(LogIndex(1)), ..HolderStatus::default() }
 }

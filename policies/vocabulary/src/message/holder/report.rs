@@ -424,6 +424,32 @@ impl HolderStatus {
 }
 
 impl Holding {
+    /// Without volumes, addresses or findings.
+    pub fn new(instance: InstanceId, epoch: Epoch, state: ServiceState) -> Holding {
+        Holding {
+            instance,
+            epoch,
+            state,
+            volumes: BTreeSet::new(),
+            addresses: BTreeSet::new(),
+            reached: None,
+            owners: Owners::default(),
+            warnings: vec![],
+            is_address_taken: false,
+            unreserved: BTreeSet::new(),
+            obstacle: None,
+            failed_stops: BTreeSet::new(),
+            wwids: BTreeMap::new(),
+            faults: vec![],
+            parts: vec![],
+            restarted: None,
+            other_users: None,
+            is_shutting_down: false,
+            escalation: None,
+            stale: None,
+        }
+    }
+
     /// True if a link or a volume has failed for longer than the policy allows.
     pub fn has_confirmed_fault(&self) -> bool {
         self.faults.iter().any(|fault| fault.is_confirmed)

@@ -20,7 +20,7 @@ pub(crate) fn node(detail: &NodeDetail, screen: &Screen) -> String {
         "State",
         state_text(&record.state, detail.residents()) + if record.cordoned { ", cordoned" } else { "" },
     );
-    view.line("Health", record.verdict.to_string());
+    view.line("Health", record.health().to_string());
     hardware(&mut view, detail, screen);
     instances(&mut view, detail);
     view.line("Policy", or_dash(detail.policy.as_ref().map(ToString::to_string)));

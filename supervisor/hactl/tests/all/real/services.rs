@@ -4,7 +4,7 @@ use super::orders::{propose, raise};
 use crate::daemon::*;
 use crate::program::*;
 use policies::{
-    BootId, Command, Epoch, HolderStatus, Holding, LogIndex, MemberId, Owners, Proposal, ServiceState, Step,
+    BootId, Command, Epoch, HolderStatus, Holding, LogIndex, MemberId, Proposal, ServiceState, Step,
 };
 use std::io::{BufRead, BufReader};
 use std::process::Stdio;
@@ -28,28 +28,7 @@ pub(super) const ADD: &str = "instance add orders --node n1 --volume nas/orders 
                    --address 192.0.2.50/24,link=lan --unit postgresql.service --check tcp:5432";
 
 fn holding(state: ServiceState, restarted: Option<LogIndex>) -> Holding {
-    Holding {
-        instance: "orders".parse().unwrap(),
-        epoch: Epoch(1),
-        volumes: [].into(),
-        addresses: [].into(),
-        reached: None,
-        state,
-        owners: Owners::default(),
-        unreserved: Default::default(),
-        is_address_taken: false,
-        obstacle: None,
-        failed_stops: Default::default(),
-        wwids: Default::default(),
-        warnings: vec![],
-        faults: vec![],
-        parts: vec![],
-        restarted,
-        is_shutting_down: false,
-        escalation: None,
-        other_users: None,
-        stale: None,
-    }
+    Holding { restarted, ..Holding::new("orders".parse().unwrap(), Epoch(1), state) }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

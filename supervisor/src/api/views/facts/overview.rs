@@ -80,7 +80,7 @@ impl Facts<'_> {
         let placement = |(name, record): (&InstanceId, &InstanceRecord)| InstancePlacement {
             instance: name.clone(),
             node: record.node.clone(),
-            verdict: self.state.nodes.get(&record.node).map(|it| it.verdict.clone()).unwrap_or_default(),
+            verdict: self.state.nodes.get(&record.node).map(policies::NodeRecord::health).unwrap_or_default(),
             spare: match coverage.and_then(|it| it.instances.get(name)) {
                 Some(Cover::Spare(spare) | Cover::Lesser { spare, .. }) => Some(spare.clone()),
                 Some(Cover::Moving(_) | Cover::Uncovered(_)) | None => None,

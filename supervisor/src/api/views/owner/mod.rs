@@ -126,7 +126,7 @@ fn node(state: &ClusterState, tenant: &TenantId, record: &NodeRecord) -> NodeRec
     NodeRecord {
         node: Arc::new(configured_node(&record.node)),
         state: node_state,
-        verdict: record.verdict.clone(),
+        verdict: record.health(),
         evidence: record.evidence.clone(),
         judged: record.judged,
         withheld: record.withheld.clone().map(reason),

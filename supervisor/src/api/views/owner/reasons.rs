@@ -26,8 +26,8 @@ pub(crate) fn reason(waiting: Waiting) -> Waiting {
         Waiting::Draining { token, older: _ } => {
             Waiting::Draining { older: "a step of an earlier failover".to_owned(), token }
         }
-        Waiting::SharedFault { node, dependency, spare: _ } => {
-            Waiting::SharedFault { node, dependency, spare: None }
+        Waiting::SharedFault { node, dependency, spare: _, replica_wait } => {
+            Waiting::SharedFault { node, dependency, spare: None, replica_wait }
         }
 
         // This may name other instances, or quote a holder.

@@ -123,8 +123,10 @@ fn a_tenant_does_not_learn_which_spares_test_its_fault() {
 
     let why = format!("{spare} cannot test it");
     let unknown = Waiting::UnknownFault { node: node.clone(), dependency: dependency.clone(), why };
-    view.instances
-        .insert(name("web"), vec![unknown, Waiting::SharedFault { node, dependency, spare: Some(spare) }]);
+    view.instances.insert(
+        name("web"),
+        vec![unknown, Waiting::SharedFault { node, dependency, spare: Some(spare), replica_wait: None }],
+    );
 
     let own = serde_json::to_string(&part(&state, &view, &name("shop"))).unwrap();
     assert!(own.contains("episode") && !own.contains("n7"), "{own}");
