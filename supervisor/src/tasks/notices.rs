@@ -22,7 +22,7 @@ use ha_api::base::time;
 use phases::ReportedPhases;
 use policies::model::report::ReportChange;
 use policies::model::webhook::SealedEndpoint;
-use policies::{Command, LeaderEpoch};
+use policies::{ClusterState, Command, LeaderEpoch, View};
 use problems::AlertTracker;
 use reports::{DueReport, Reporter, Scan};
 use std::collections::BTreeSet;
@@ -100,7 +100,7 @@ async fn observe(
     let store = &member.store;
     let mut phases = store.read(ReportedPhases::after);
     let (mut own, mut leading) = (AlertTracker::default(), None::<LeaderAlerts>);
-    let (mut is_engine_silent, mut leads_minority) = (false, false);
+    let (mut is_engine_silent, mut majority) = (false, Majority::new());
     let mut tick = interval(POLL_EVERY);
     tick.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {
@@ -111,8 +111,7 @@ async fn observe(
             tracing::info!(failover = %entered.plan, phase = %entered.phase, "{}", entered.text);
             notices.extend(entered.notice().filter(|_| store.is_leader()));
         }
-        let mut found = own_problems(member, leads_minority);
-        found.extend(is_engine_silent.then(|| problems::of_silent_engine(store.me())));
+        let found = own_problems(member, majority.is_heard(member).await, is_engine_silent);
         let mut changes = own.changes(found, clock::now());
         if changes.iter().any(|change| to_mail.try_send(change.clone()).is_err()) {
             tracing::warn!("the mail queue is full; the dropped notifications are in this log");
@@ -120,11 +119,10 @@ async fn observe(
 
         let began = Instant::now();
         if !store.is_leader() {
-            (leading, is_engine_silent, leads_minority) = (None, false, false);
+            (leading, is_engine_silent) = (None, false);
         } else if leading.as_ref().is_none_or(|it| began >= it.next_scan) {
             let assessment = member.assessment().await;
             is_engine_silent = assessment.is_err();
-            leads_minority = assessment.as_ref().is_ok_and(|it| !hears_majority(member, it));
             match assessment {
                 Ok(assessment) => changes.extend(scan(assessment, began, &mut leading, due).await?),
                 Err(problem) => tracing::info!(error = problem.error, "cannot scan for problems"),
@@ -187,7 +185,6 @@ async fn scan(
             next_scan: began,
         }
     });
-    let pause = PAUSE_PER_NODE * u32::try_from(assessment.state.nodes.len()).unwrap_or(u32::MAX);
     let assessed = Arc::clone(&assessment);
     let found = tokio::task::spawn_blocking(move || problems::of_cluster(assessed.problems())).await?;
     let changes = alerts.problems.changes(found, now);
@@ -200,22 +197,55 @@ async fn scan(
     }
 
     let slow_pause = (began.elapsed() * PAUSE_PER_SCAN_TIME).min(SLOW_PAUSE_MAX);
-    alerts.next_scan = began + pause.max(slow_pause);
+    alerts.next_scan = began + scan_pause(&assessment.state).max(slow_pause);
     Ok(changes)
 }
 
-/// A leader that is cut off goes on calling itself the leader, but can commit no report.
-fn hears_majority(member: &ApiState, assessment: &Assessment) -> bool {
-    let voters = Vec::from_iter(member.store.members().into_iter().filter(|it| it.voter));
-    let heard = voters.iter().filter(|it| it.id == member.store.me() || assessment.view.is_up(it.id));
-    heard.count() > voters.len() / 2
+fn scan_pause(state: &ClusterState) -> Duration {
+    PAUSE_PER_NODE * u32::try_from(state.nodes.len()).unwrap_or(u32::MAX)
 }
 
-fn own_problems(member: &ApiState, leads_minority: bool) -> problems::ActiveProblems {
+/// Whether this member hears a majority of the voters. Raft does not tell: a leader that is cut off goes on calling itself the leader,
+/// and a member that starts alone names the last leader that it knew.
+struct Majority {
+    /// It was heard a moment ago, and the view is not built again before this time.
+    assumed_until: Instant,
+}
+
+impl Majority {
+    fn new() -> Majority {
+        Majority { assumed_until: Instant::now() }
+    }
+
+    async fn is_heard(&mut self, member: &ApiState) -> bool {
+        if Instant::now() < self.assumed_until {
+            return true;
+        }
+
+        // An engine that does not answer says nothing about the other members. The leader reports it as a problem of its own.
+        let voters = member.store.voters();
+        let hears_majority =
+            |view: Arc<View>| voters.iter().filter(|it| view.is_up(**it)).count() > voters.len() / 2;
+        let is_heard = member.view().await.ok().is_none_or(hears_majority);
+
+        if is_heard {
+            self.assumed_until = Instant::now() + member.store.read(scan_pause);
+        }
+        is_heard
+    }
+}
+
+fn own_problems(member: &ApiState, hears_majority: bool, is_engine_silent: bool) -> problems::ActiveProblems {
     let (store, me) = (&member.store, member.store.me());
     let leader = store.leader().map(|it| it.id);
-    let is_leaderless = (leader.is_none() || leads_minority) && store.members().iter().any(|it| it.id == me);
-    let mut found = problems::of_member(me, is_leaderless, &member.certificates.of(me), time::system_now());
+    let is_leaderless = (leader.is_none() || !hears_majority) && store.members().iter().any(|it| it.id == me);
+
+    // It scans all nodes, so it is looked up only for a problem.
+    let machine = || store.read(|state| state.machine_of(me));
+    let certificates = member.certificates.of(me);
+    let mut found = problems::of_member(me, machine, is_leaderless, &certificates, time::system_now());
+    found.extend(is_engine_silent.then(|| problems::of_silent_engine(me, &machine())));
+
     let has_own = member.cache.own_webhooks().clone();
     // A leader without a webhook cannot report that it has none, so members that have their own webhook report it.
     if has_own.get(&me) == Some(&true) {

@@ -109,9 +109,10 @@ type AlertKey = (AlertRule, String);
 /// Current problems with their severity and text, in the form "what is wrong; what to do".
 pub(super) type ActiveProblems = BTreeMap<AlertKey, (Severity, String)>;
 
-/// The problems that only this member can report.
+/// The problems that only this member can report. `machine` gives its name for people.
 pub(super) fn of_member(
     me: MemberId,
+    machine: impl Fn() -> String,
     is_leaderless: bool,
     certificates: &[Validity],
     now: Wall,
@@ -119,14 +120,14 @@ pub(super) fn of_member(
     let mut found = ActiveProblems::new();
     if is_leaderless {
         let text =
-            format!("member {me} sees no leader; nothing fails over without one: run `hactl member list`");
+            format!("{} sees no leader; nothing fails over without one: run `hactl member list`", machine());
         found.insert((NO_LEADER, format!("member/{me}")), (Severity::Critical, text));
     }
     for certificate in certificates {
         if let Some(warning) = certificate.warning(now) {
             found.insert(
                 (CERTIFICATE, format!("certificate/{}", certificate.name)),
-                (Severity::Warning, format!("member {me}: {warning}")),
+                (Severity::Warning, format!("{}: {warning}", machine())),
             );
         }
     }
@@ -134,8 +135,8 @@ pub(super) fn of_member(
 }
 
 /// A leader whose engine does not answer is as bad as none.
-pub(super) fn of_silent_engine(me: MemberId) -> (AlertKey, (Severity, String)) {
-    let text = format!("member {me} leads, but its engine does not answer; restart ha-supervisord there");
+pub(super) fn of_silent_engine(me: MemberId, machine: &str) -> (AlertKey, (Severity, String)) {
+    let text = format!("{machine} leads, but its engine does not answer; restart ha-supervisord there");
     ((NO_LEADER, format!("member/{me}")), (Severity::Critical, text))
 }
 
@@ -323,7 +324,8 @@ mod tests {
         );
         for (second, is_leaderless, expected) in election.into_iter().chain(outage) {
             let now = Now { mono: Mono(second * 1000), wall: Wall(0) };
-            let changes = problems.changes(of_member(MemberId(1), is_leaderless, &[], now.wall), now);
+            let changes = problems
+                .changes(of_member(MemberId(1), || "m1".to_owned(), is_leaderless, &[], now.wall), now);
             assert_eq!(changes.first().map(|notice| notice.status), expected, "at {second} s");
         }
     }

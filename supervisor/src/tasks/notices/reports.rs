@@ -6,10 +6,11 @@ use super::problems::{INHERITED_FOR, exact_key_of, is_alerted, is_firing};
 use crate::webhook::{Notice, NoticeStatus};
 use policies::model::report::{IssuedReport, OPEN_PROBLEMS_MAX};
 use policies::query::order_status::FailoverStatus;
-use policies::query::problems::{Problem, Severity};
+use policies::query::problems::{Impact, Problem, ProblemCode, Severity};
 use policies::query::report::{Report, is_news};
 use policies::{ClusterState, InstanceId, LevelRule, Millis, Mono, NodeId, Now, Plan, Wall};
 use std::collections::{BTreeMap, BTreeSet};
+use std::iter::once;
 
 /// After a failover, the problems need this long to show, such as that of the member which was lost with the node.
 const FAILOVER_SETTLES: Millis = Millis::secs(5);
@@ -74,8 +75,14 @@ impl Reporter {
             return;
         }
 
-        // Planned work counts too: a server in maintenance is not back yet.
-        let present = BTreeSet::from_iter(scan.problems.iter().flat_map(incident_keys));
+        // Planned work counts too: a server in maintenance is not back yet, and neither is its failed service.
+        let mut present = BTreeSet::from_iter(scan.problems.iter().flat_map(incident_keys));
+        let not_serving = scan
+            .problems
+            .iter()
+            .filter(|it| it.impact.is_some_and(Impact::is_down) || it.code == ProblemCode::Stopped);
+        present.extend(not_serving.filter_map(|it| it.instance.as_ref()).map(outage_key));
+
         let after = |time: Millis| Mono(scan.now.mono.0.saturating_add(time.0));
         for key in open {
             // A new leader takes a while to find every problem again.
@@ -107,7 +114,8 @@ impl Reporter {
         }
 
         let nodes = BTreeSet::from_iter(new.iter().filter_map(|it| it.node.as_ref()));
-        let record = IssuedReport { problems: scan.incident(&new, &nodes), ..scan.record(&report) };
+        let record =
+            IssuedReport { problems: scan.incident(&new, &scan.related(&nodes)), ..scan.record(&report) };
         Some(DueReport { record, notice: None })
     }
 
@@ -140,7 +148,7 @@ impl Reporter {
 
         // It says what is still wrong, so another must say when that has ended.
         let remaining = Vec::from_iter(scan.problems.iter().filter(|it| is_alerted(it)));
-        let problems = scan.incident(&remaining, &BTreeSet::new());
+        let problems = scan.incident(&[], &remaining);
         let record = IssuedReport { ended, problems, ..scan.record(&report) };
         Some(DueReport { record, notice: Some(scan.notice("HaRecovered", Severity::Info, report)) })
     }
@@ -177,7 +185,7 @@ impl Scan<'_> {
         let nodes = BTreeSet::from_iter(ended.iter().flat_map(|plan| plan.nodes()));
         let record = IssuedReport {
             failovers: ended.iter().map(|plan| plan.id).collect(),
-            problems: self.incident(&[], &nodes),
+            problems: self.incident(&self.related(&nodes), &[]),
             ..self.record(&report)
         };
 
@@ -186,16 +194,21 @@ impl Scan<'_> {
         DueReport { record, notice: Some(self.notice("HaFailoverReport", severity, report)) }
     }
 
-    /// The keys of `first` and of what comes with it: the problems of these nodes, and every loss of service or protection.
-    fn incident(&self, first: &[&Problem], nodes: &BTreeSet<&NodeId>) -> BTreeSet<String> {
+    /// The problems of these nodes, and every loss of service or protection.
+    fn related(&self, nodes: &BTreeSet<&NodeId>) -> Vec<&Problem> {
         let is_related = |it: &&Problem| {
             let is_of_nodes = it.node.as_ref().is_some_and(|node| nodes.contains(node));
             is_alerted(it) && (is_of_nodes || it.impact.is_some())
         };
+        self.problems.iter().filter(is_related).collect()
+    }
 
-        let problems = first.iter().copied().chain(self.problems.iter().filter(is_related));
-        let keys = problems.flat_map(incident_keys).filter(|key| !self.state.reports.is_open(key));
-        keys.take(INCIDENT_PROBLEMS_MAX).collect()
+    /// The keys of a report that is about the `reported` problems, and only lists the `mentioned` ones. An outage or a critical problem
+    /// among those still gets a report of its own.
+    fn incident(&self, reported: &[&Problem], mentioned: &[&Problem]) -> BTreeSet<String> {
+        let reported = reported.iter().copied().flat_map(incident_keys);
+        let keys = reported.chain(mentioned.iter().copied().flat_map(lasting_keys));
+        keys.filter(|key| !self.state.reports.is_open(key)).take(INCIDENT_PROBLEMS_MAX).collect()
     }
 
     fn record(&self, Report { title, summary, details }: &Report) -> IssuedReport {
@@ -232,12 +245,14 @@ fn outage_key(instance: &InstanceId) -> String {
     format!("down instance/{instance}")
 }
 
-/// An incident lasts while its instance is down or unprotected, even if the reason changes.
 fn incident_keys(problem: &Problem) -> impl Iterator<Item = String> {
-    let exposed = problem.instance.as_ref().filter(|_| problem.impact.is_some());
-    [news_key(problem), exact_key_of(problem)]
-        .into_iter()
-        .chain(exposed.map(|name| format!("instance/{name}")))
+    once(news_key(problem)).chain(lasting_keys(problem))
+}
+
+/// An incident lasts while the problem does, and while its instance is down or unprotected, even if the reason changes.
+fn lasting_keys(problem: &Problem) -> impl Iterator<Item = String> {
+    let exposed = problem.impact.and(problem.instance.as_ref());
+    once(exact_key_of(problem)).chain(exposed.map(|name| format!("instance/{name}")))
 }
 
 fn last_change(plan: &Plan) -> Wall {

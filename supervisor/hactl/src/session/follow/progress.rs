@@ -44,12 +44,13 @@ pub(crate) fn removed(id: MemberId, status: &ClusterStatus) -> OrderProgress {
 }
 
 pub(crate) fn transferred(to: MemberId, status: &ClusterStatus) -> OrderProgress {
-    if status.answered_by != to {
-        return UnderWay(vec![format!("{} leads", status.answered_by)]);
-    }
+    let line = status.members.iter().find(|it| it.id == status.answered_by);
+    let leader = line.map_or_else(|| status.answered_by.to_string(), |it| it.machine());
+
     match &status.not_acting {
-        Some(reason) => UnderWay(vec![format!("{to} leads but is not active yet: {reason}")]),
-        None => Done(vec![format!("{to} leads")]),
+        _ if status.answered_by != to => UnderWay(vec![format!("{leader} leads")]),
+        Some(reason) => UnderWay(vec![format!("{leader} leads but is not active yet: {reason}")]),
+        None => Done(vec![format!("{leader} leads")]),
     }
 }
 

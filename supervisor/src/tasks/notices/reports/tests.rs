@@ -137,6 +137,35 @@ fn the_end_of_an_outage_is_reported_before_the_rest_of_its_report_has_ended() {
 }
 
 #[test]
+fn an_outage_does_not_end_by_a_maintenance_or_a_stop() {
+    let down = Problem { impact: Some(Impact::ServiceDown), ..unprotected(Severity::Critical) };
+    let in_maintenance = Problem { severity: Severity::Info, ..down.clone() };
+    let stopped = Problem { code: ProblemCode::Stopped, impact: None, ..in_maintenance.clone() };
+
+    for planned in [in_maintenance, stopped] {
+        let mut leader = Leader::new();
+        assert_eq!(leader.scan_for(100, std::slice::from_ref(&down), &[&down]), ["1: web is down"]);
+        assert_eq!(leader.scan_for(100, &[planned], &[]), NONE);
+        assert_eq!(leader.scan_for(100, &[], &[]), ["20: all is well again"]);
+    }
+}
+
+#[test]
+fn an_outage_that_another_report_has_only_mentioned_gets_its_own() {
+    let down = Problem { impact: Some(Impact::ServiceDown), ..unprotected(Severity::Critical) };
+    let both = [of_node(ProblemCode::HardwareFault, "n7"), down.clone()];
+
+    let mut leader = Leader::new();
+    assert_eq!(leader.scan_for(100, &both, &[&both[0]]), ["1: node/n7: is unwell"]);
+    assert_eq!(leader.scan_for(100, &both, &[&both[0], &down]), ["1: web is down"]);
+
+    let mut leader = Leader::new();
+    assert_eq!(leader.scan_for(100, &both[..1], &[&both[0]]).len(), 1);
+    assert_eq!(leader.scan_for(30, &both[1..], &[]), ["20: partly resolved; 1 other problem open"]);
+    assert_eq!(leader.scan_for(30, &both[1..], &[&down]), ["1: web is down"]);
+}
+
+#[test]
 fn a_problem_that_returns_or_gets_critical_is_news() {
     let mut leader = Leader::new();
     let both = [of_node(ProblemCode::HardwareFault, "n7"), of_node(ProblemCode::AgentSilent, "n7")];
