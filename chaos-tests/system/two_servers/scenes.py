@@ -237,6 +237,12 @@ def second_service(site: Site) -> None:
             busy.expect(orders_on="node-1", intranet_on="node-2")
 
 
+def unit_started_at(machine: Machine) -> float:
+    """Debian's unit ends its start some time after PostgreSQL has begun to serve."""
+    started = machine.run("systemctl show --value --timestamp=us -p ActiveEnterTimestamp postgresql@15-main.service")
+    return float(machine.run(f"date +%s.%N --date '{started.strip()}'"))
+
+
 def mail(site: Site) -> None:
     """The mail server dies with the leader and the database. One mail tells of that, and its advice is followed while no mail can be sent."""
     with first_pair(site) as pair:
@@ -247,13 +253,15 @@ def mail(site: Site) -> None:
         pair.reader.follow([Line("third", "hactl member transfer 1 --wait")])
 
         pair.hang("node-1")
-        waited = pair.client.outage_before(pair.client.next_commit(not_on="node-1"))
+        commit = pair.client.next_commit(not_on="node-1")
         [report] = inbox.expect(1)
         for words in ("node-1 failed at", "node-1 was powered off", "node-1 stays off", "mail and orders are not protected"):
             require(words in report.body, f"the report lacks: {words}")
 
-        [stated] = re.findall(r"orders was started on node-2, and its clients waited (\S+)s ", report.body)
-        require(abs(float(stated) - waited) <= DOWNTIME_ERROR_SECONDS_MAX, f"the client has waited {waited:.1f} s")
+        [stated] = re.findall(r"orders was started on node-2, and its clients waited about (\S+)s ", report.body)
+        waited, rest_of_start = pair.client.outage_before(commit), max(0, unit_started_at(site.machines["node-2"]) - commit.at)
+        print(f"the client has waited {waited:.1f} s, and the unit has started {rest_of_start:.1f} s later")
+        require(abs(float(stated) - waited - rest_of_start) <= DOWNTIME_ERROR_SECONDS_MAX, f"the report states {stated} s")
         require(f" {stated}s " in third.run("hactl failover list"), "hactl states another downtime")
 
         advice = re.findall(r"^Next: .*: (hactl .*)$", report.body, re.MULTILINE)[0]
@@ -271,6 +279,26 @@ def mail(site: Site) -> None:
         pair.reader.follow([Line("third", f"hactl mail show    {REPEAT}Waiting: nothing")])
         inbox.expect(0)
         pair.expect_service_on("node-2")
+
+
+def mail_without_quorum(site: Site) -> None:
+    """A member says by itself that nothing would fail over: a leader that has lost the others, and a follower that starts alone."""
+    with first_pair(site) as pair:
+        inbox = add_mail_service(site, pair.reader)
+        pair.reader.follow(page.MAIL)
+        inbox.expect(3)
+        pair.reader.follow([Line("third", "hactl member transfer 1 --wait")])
+
+        for name in ("node-2", "third"):
+            site.machines[name].run("systemctl kill --signal STOP ha-supervisord")
+        [of_leader] = inbox.expect(1)
+        require(of_leader.subject == "[prod] node-1 sees no leader", f"the subject is {of_leader.subject}")
+
+        site.machines["node-1"].run("systemctl kill --signal STOP ha-supervisord")
+        site.machines["node-2"].run("systemctl kill --signal KILL ha-supervisord")
+        [of_follower] = inbox.expect(1)
+        require(of_follower.subject == "[prod] node-2 sees no leader", f"the subject is {of_follower.subject}")
+        pair.expect_service_on("node-1")
 
 
 def patch(site: Site) -> None:
@@ -292,7 +320,7 @@ def patch(site: Site) -> None:
 
 
 def failed_patch(site: Site) -> None:
-    """The command fails on the spare. The patch stops before it touches the service, and goes on from there when it is resumed."""
+    """The command fails on the spare. The patch stops before it touches the service, and again at a colleague's maintenance. Then it goes on."""
     with first_pair(site) as pair, rebooting(site) as rebooted:
         third = site.machines["third"]
         command = "hactl patch --yes --run 'echo {node} >> /root/ran; test -e /root/mended'"
@@ -302,7 +330,11 @@ def failed_patch(site: Site) -> None:
                 output = third.run(f"{command} 2>&1 || echo exit $?")
                 require(words in output and "hactl patch --resume" in output and output.endswith("exit 1\n"), output)
 
-        pair.reader.follow([Line("third", "touch /root/mended; hactl patch --resume")])
+        third.run("touch /root/mended; hactl node maintenance on node-2 --reason 'new fan'")
+        output = third.run("hactl patch --resume 2>&1 || echo exit $?")
+        require("into maintenance (new fan)" in output and output.endswith("exit 1\n"), output)
+
+        pair.reader.follow([Line("third", "hactl node maintenance off node-2; hactl patch --resume")])
         require(third.run("cat /root/ran").split() == ["node-2", "node-2", "node-1"], "the command ran for other nodes")
         require("Nothing needs attention" in third.run("hactl status") and not rebooted, "the pair is not as it should be")
         pair.expect_service_on("node-2")
@@ -361,6 +393,7 @@ SCENES: dict[str, Callable[[Site], None]] = {
     "power-cut": power_cut,
     "second-service": second_service,
     "mail": mail,
+    "mail-without-quorum": mail_without_quorum,
     "patch": patch,
     "failed-patch": failed_patch,
     "second-pair": second_pair,

@@ -33,7 +33,7 @@ pub(crate) use preview::{
 };
 pub(crate) use replay::{ReplayOutput, replay_report};
 pub(crate) use spares::{providers, spares};
-pub(crate) use status::{check, stale_notice, status};
+pub(crate) use status::{check, stale_notice, status, why_none_fails_over};
 
 use ha_api::base::time;
 use jiff::tz::TimeZone;

@@ -202,28 +202,50 @@ impl Protection {
     }
 }
 
+/// What keeps every instance from failing over, if anything does, and the next step.
+pub(crate) fn why_none_fails_over<'a>(
+    status: &ClusterStatus,
+    problems: &'a [ProblemLine],
+) -> Option<(String, Option<&'a str>)> {
+    let next = |code| {
+        let code = variant_name(&code);
+        problems.iter().find(|it| it.code == code)?.line.next.as_deref()
+    };
+
+    if status.local {
+        let next = "start or reconnect a majority of the voters; see hactl member list";
+        Some(("no quorum, so nothing can fail over".to_owned(), Some(next)))
+    } else if let Some(reason) = &status.not_acting {
+        Some((reason.clone(), next(ProblemCode::NotActing).or(next(ProblemCode::LeaseTooShort))))
+    } else if let Some(reason) = &status.not_judging {
+        Some((format!("failure detection is suspended: {reason}"), next(ProblemCode::NotJudging)))
+    } else if status.instances == 0 {
+        None
+    } else if !status.armed.armed {
+        Some((
+            "the cluster is disarmed".to_owned(),
+            next(ProblemCode::Unverified).or(next(ProblemCode::Disarmed)),
+        ))
+    } else if status.coverage.is_none() {
+        Some(("the leader has not checked the spares yet".to_owned(), Some("hactl status --watch")))
+    } else {
+        None
+    }
+}
+
 fn protection<'a>(
     status: &ClusterStatus,
     overview: &Overview,
     problems: &'a [ProblemLine],
 ) -> (Tone, Protection, String, Option<&'a str>) {
     let not_protected = |reason: &str, next| (Tone::Bad, Protection::Missing, reason.to_owned(), next);
-    let next = |code| {
-        let code = variant_name(&code);
-        problems.iter().find(|it| it.code == code)?.line.next.as_deref()
-    };
     let all = status.instances.saturating_sub(overview.stopped);
     let unprotected = (overview.unprotected.len() + status.omitted.unprotected) as u64;
     let mut ready =
         format!("{} of {} can fail over", all.saturating_sub(unprotected), counted(all, "instance"));
     ready.extend((overview.stopped > 0).then(|| format!(", {} stopped", overview.stopped)));
-    if status.local {
-        let next = "start or reconnect a majority of the voters; see hactl member list";
-        not_protected("no quorum, so nothing can fail over", Some(next))
-    } else if let Some(reason) = &status.not_acting {
-        not_protected(reason, next(ProblemCode::NotActing).or(next(ProblemCode::LeaseTooShort)))
-    } else if let Some(reason) = &status.not_judging {
-        not_protected(&format!("failure detection is suspended: {reason}"), next(ProblemCode::NotJudging))
+    if let Some((reason, next)) = why_none_fails_over(status, problems) {
+        not_protected(&reason, next)
     } else if status.instances == 0 {
         (
             Tone::Strong,
@@ -231,13 +253,6 @@ fn protection<'a>(
             "No instances to protect yet".to_owned(),
             Some("hactl apply -f FILE"),
         )
-    } else if !status.armed.armed {
-        not_protected(
-            "the cluster is disarmed",
-            next(ProblemCode::Unverified).or(next(ProblemCode::Disarmed)),
-        )
-    } else if status.coverage.is_none() {
-        not_protected("the leader has not checked the spares yet", Some("hactl status --watch"))
     } else if all == 0 {
         (Tone::Strong, Protection::AllStopped, "every instance is stopped".to_owned(), None)
     } else if unprotected >= all {

@@ -18,7 +18,9 @@ use command::CommandEnd;
 use conditions::NodeReturn;
 use ha_api::client::ClientError;
 use ha_api::progress::OrderProgress;
-use ha_api::types::{ClusterStatus, Committed, DrainRequest, MoveRequest, NodeDetail, ToggleRequest, listed};
+use ha_api::types::{
+    ClusterStatus, Committed, DrainRequest, MoveRequest, NodeDetail, ProblemLine, ToggleRequest, listed,
+};
 use policies::{BootId, InstanceId, NodeId, NodeState, counted};
 use reqwest::Method;
 use run::{PatchRun, RunFile, Stage};
@@ -45,8 +47,8 @@ pub(crate) struct PatchArgs {
     /// Go on where the last patch from this machine has stopped. A command that has failed is run again; --run replaces it.
     #[arg(long)]
     resume: bool,
-    /// Reason, recorded in the event log.
-    #[arg(long, default_value = "patches")]
+    /// Reason, recorded in the event log. The patch knows its own maintenance by it.
+    #[arg(long, default_value = "hactl patch")]
     reason: String,
     /// How long to wait for each move, for each node's return, and for protection. The command itself has no limit.
     #[arg(long, value_name = "TIME", default_value = "30m", value_parser = parse_duration)]
@@ -103,6 +105,11 @@ impl Session {
     }
 
     async fn has_node_out_of_service(&self, run: &PatchRun) -> Result<bool, CliError> {
+        // If its turn has not begun, somebody else has taken it out.
+        if matches!(run.stage, Stage::Waiting) {
+            return Ok(false);
+        }
+
         let Some(node) = run.nodes.first() else { return Ok(false) };
         let detail: Option<NodeDetail> = self.find(&node_path(node)).await?;
         Ok(detail.is_some_and(|it| it.record.cordoned || it.record.maintenance.is_some()))
@@ -184,7 +191,8 @@ impl Patcher<'_> {
 
     async fn move_services_away(&self, node: &NodeId) -> Result<(), CliError> {
         // A patch that was interrupted may have begun the moves.
-        self.wait_until(conditions::moves_ended).await?;
+        let leaves_node = |it: &ProblemLine| it.node.as_ref() == Some(node);
+        self.wait_until(|status, tolerated| conditions::moves_ended(status, tolerated, leaves_node)).await?;
 
         let detail = self.node(node).await?;
         let instances = detail.residents();
@@ -214,7 +222,7 @@ impl Patcher<'_> {
                 hint: format!("see `hactl explain node/{node}`, and release it"),
             });
         }
-        if record.maintenance.is_some() {
+        if conditions::is_in_own_maintenance(&record, &self.run.reason)? {
             return Ok(());
         }
 
@@ -226,6 +234,9 @@ impl Patcher<'_> {
 
     async fn run_command(&mut self, node: &NodeId) -> Result<Stage, CliError> {
         let detail = self.node(node).await?;
+        if !conditions::is_in_own_maintenance(&detail.record, &self.run.reason)? {
+            return Err(CliError::Ended(format!("somebody has ended the maintenance of {node}")));
+        }
         if !detail.residents().is_empty() {
             return Err(CliError::Ended(format!("{node} still has {}", listed(detail.residents()))));
         }
@@ -273,7 +284,7 @@ impl Patcher<'_> {
 
         let record = self.node(node).await?.record;
         let off = ToggleRequest { on: false, reason: None, until: None };
-        if record.maintenance.is_some() {
+        if conditions::is_in_own_maintenance(&record, &self.run.reason)? {
             self.order(&format!("{}/maintenance", node_path(node)), &off).await?;
         }
         if record.cordoned {
@@ -297,7 +308,9 @@ impl Patcher<'_> {
 
     /// Spreads the services of shared nodes out again, as they were.
     async fn move_back(&self) -> Result<(), CliError> {
-        self.wait_until(conditions::moves_ended).await?;
+        let returns =
+            |it: &ProblemLine| it.instance.as_ref().is_some_and(|name| self.run.returns.contains_key(name));
+        self.wait_until(|status, tolerated| conditions::moves_ended(status, tolerated, returns)).await?;
 
         for (instance, node) in &self.run.returns {
             let detail = self.session.find_instance(instance.as_str()).await?;

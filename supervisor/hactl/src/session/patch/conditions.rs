@@ -1,28 +1,22 @@
 //! What a patch waits for: that a node is back, and that protection has returned. Pure functions of the API's responses.
 
+use crate::render::why_none_fails_over;
+use crate::session::CliError;
 use crate::session::follow::progress::BEHIND_MAX;
 use OrderProgress::{Done, Ended, UnderWay};
 use ha_api::base::variant::variant_name;
 use ha_api::progress::OrderProgress;
 use ha_api::types::{ClusterStatus, MemberLine, NodeDetail, ProblemLine};
 use policies::query::problems::{Impact, ProblemCode, Severity};
-use policies::{BootId, InstanceId, NodeId, Verdict};
+use policies::{BootId, InstanceId, NodeId, NodeRecord, Verdict};
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
 /// `reboot` returns before the machine goes down. A node that has not begun to within this time is taken not to reboot.
 const REBOOT_BEGINS_WITHIN: Duration = Duration::from_secs(20);
 
-/// With one of these, no failover would happen, or the spare may have the only good copy of the data.
-const FORBIDS_REBOOT: [ProblemCode; 7] = [
-    ProblemCode::NotActing,
-    ProblemCode::LeaseTooShort,
-    ProblemCode::Unverified,
-    ProblemCode::NotJudging,
-    ProblemCode::Disarmed,
-    ProblemCode::SplitBrain,
-    ProblemCode::DiskCopyFault,
-];
+/// With one of these, the node that is to reboot may have the only good copy of the data.
+const COPY_FAULTS: [ProblemCode; 2] = [ProblemCode::SplitBrain, ProblemCode::DiskCopyFault];
 
 fn has_code(problem: &ProblemLine, code: ProblemCode) -> bool {
     problem.code == variant_name(&code)
@@ -118,11 +112,20 @@ pub(super) fn outage(status: &ClusterStatus, tolerated: &BTreeSet<InstanceId>) -
     Some(Ended(vec![], format!("{instance} is down: {}; see `hactl status`", problem.line.what)))
 }
 
+/// True if the voters on the other machines are no majority.
+pub(super) fn is_needed_for_quorum(status: &ClusterStatus, node: &NodeId) -> bool {
+    let voters = status.members.iter().filter(|it| it.voter);
+    let elsewhere = voters.clone().filter(|it| it.node.as_ref() != Some(node));
+    elsewhere.count() <= voters.count() / 2
+}
+
 /// What in the cluster forbids a reboot, if anything. The member on `leaving` may be down.
 pub(super) fn cluster_obstacle(status: &ClusterStatus, leaving: Option<&NodeId>) -> Option<String> {
-    // Only an acting leader knows what is protected.
-    if status.local || status.not_acting.is_some() || status.problems.is_none() {
-        return Some("the cluster has no leader that acts".to_owned());
+    let Some(problems) = &status.problems else {
+        return Some("the leader runs a release that does not list its problems".to_owned());
+    };
+    if let Some((reason, _)) = why_none_fails_over(status, problems) {
+        return Some(reason);
     }
 
     let is_needed = |it: &&MemberLine| it.voter && leaving.is_none_or(|node| it.node.as_ref() != Some(node));
@@ -132,8 +135,11 @@ pub(super) fn cluster_obstacle(status: &ClusterStatus, leaving: Option<&NodeId>)
         return Some(format!("the member on {} is down", down.machine()));
     }
 
-    let mut problems = status.problems.iter().flatten();
-    let problem = problems.find(|it| FORBIDS_REBOOT.iter().any(|code| has_code(it, *code)))?;
+    if let Some(node) = leaving.filter(|node| is_needed_for_quorum(status, node)) {
+        return Some(format!("the members have no quorum without {node}"));
+    }
+
+    let problem = problems.iter().find(|it| COPY_FAULTS.iter().any(|code| has_code(it, *code)))?;
     Some(format!("{}: {}", problem.line.about, problem.line.what))
 }
 
@@ -157,10 +163,34 @@ pub(super) fn may_reboot(
     unless_outage(status, tolerated, cluster_obstacle(status, Some(node)).or(down))
 }
 
-/// Done when no failover runs.
-pub(super) fn moves_ended(status: &ClusterStatus, tolerated: &BTreeSet<InstanceId>) -> OrderProgress {
-    let running = status.problems.iter().flatten().find(|it| has_code(it, ProblemCode::FailoverRunning));
-    unless_outage(status, tolerated, running.map(|it| format!("{}: {}", it.line.about, it.line.what)))
+/// Done when none of the failovers runs whose problem `is_meant`. One that is stuck ends the wait.
+pub(super) fn moves_ended(
+    status: &ClusterStatus,
+    tolerated: &BTreeSet<InstanceId>,
+    is_meant: impl Fn(&ProblemLine) -> bool,
+) -> OrderProgress {
+    let find = |code| {
+        let problem = status.problems.iter().flatten().find(|it| has_code(it, code) && is_meant(it))?;
+        Some(format!("{}: {}", problem.line.about, problem.line.what))
+    };
+
+    match find(ProblemCode::FailoverStuck) {
+        Some(stuck) => Ended(vec![], format!("{stuck}; see `hactl status`")),
+        None => unless_outage(status, tolerated, find(ProblemCode::FailoverRunning)),
+    }
+}
+
+/// Whether the node is in the maintenance that a patch with this reason has started. Somebody else's is an error: the patch must
+/// neither reboot the node under that person, nor end it.
+pub(super) fn is_in_own_maintenance(record: &NodeRecord, reason: &str) -> Result<bool, CliError> {
+    let node = &record.node.name;
+    match &record.maintenance {
+        Some(order) if order.reason != reason => Err(CliError::EndedWithHint {
+            reason: format!("{} has put {node} into maintenance ({})", order.by, order.reason),
+            hint: format!("when that work is done, run `hactl node maintenance off {node}`"),
+        }),
+        order => Ok(order.is_some()),
+    }
 }
 
 fn unless_outage(
@@ -243,7 +273,7 @@ mod tests {
     }
 
     #[test]
-    fn a_reboot_waits_for_every_other_voter() {
+    fn a_reboot_needs_every_other_voter_and_a_majority_of_them() {
         let mut status = status_of(&held());
         status.members.truncate(1);
         assert_eq!(line(may_reboot(&status, &BTreeSet::new(), &name("n2"))), "done: ");
@@ -256,17 +286,55 @@ mod tests {
         };
         status.members.push(silent);
         assert_eq!(line(may_reboot(&status, &BTreeSet::new(), &name("n2"))), "the member on n1 is down");
+        assert_eq!(
+            line(may_reboot(&status, &BTreeSet::new(), &name("n1"))),
+            "the members have no quorum without n1"
+        );
+
+        status.members.push(MemberLine {
+            id: MemberId(3),
+            report_age_ms: Some(0),
+            ..status.members[0].clone()
+        });
         assert_eq!(line(may_reboot(&status, &BTreeSet::new(), &name("n1"))), "done: ");
+    }
+
+    /// The status of a cluster whose one member leads, with only this problem.
+    fn status_with(problem: &Problem) -> ClusterStatus {
+        let mut status =
+            ClusterStatus { problems: Some(vec![ProblemLine::of(problem)]), ..status_of(&held()) };
+        status.members.truncate(1);
+        status
     }
 
     #[test]
     fn protection_has_not_returned_while_the_cluster_is_disarmed_or_the_spare_is_doubtful() {
-        for code in [ProblemCode::Disarmed, ProblemCode::DiskCopyFault, ProblemCode::LastResort] {
-            let problem = Problem { code, ..Problem::power_on_only(&name("web")) };
-            let mut status =
-                ClusterStatus { problems: Some(vec![ProblemLine::of(&problem)]), ..status_of(&held()) };
-            status.members.truncate(1);
-            assert!(matches!(protection(&status, &BTreeSet::new()), UnderWay(_)), "{code:?}");
+        let with =
+            |code| status_with(&Problem { code, impact: None, ..Problem::power_on_only(&name("web")) });
+        let mut disarmed = with(ProblemCode::Disarmed);
+        disarmed.armed.armed = false;
+
+        assert_eq!(line(protection(&with(ProblemCode::PowerOnOnly), &BTreeSet::new())), "done: ");
+        for status in [disarmed, with(ProblemCode::DiskCopyFault), with(ProblemCode::LastResort)] {
+            assert!(matches!(protection(&status, &BTreeSet::new()), UnderWay(_)), "{:?}", status.problems);
         }
+    }
+
+    #[test]
+    fn a_node_waits_only_for_its_own_moves_and_not_for_one_that_is_stuck() {
+        let ended = |code, node: &str| {
+            let of_n1 = Problem {
+                code,
+                node: Some(name("n1")),
+                impact: None,
+                ..Problem::power_on_only(&name("web"))
+            };
+            moves_ended(&status_with(&of_n1), &BTreeSet::new(), |it| it.node == Some(name(node)))
+        };
+
+        assert!(matches!(ended(ProblemCode::FailoverRunning, "n1"), UnderWay(_)));
+        assert!(matches!(ended(ProblemCode::FailoverStuck, "n1"), Ended(..)));
+        assert!(matches!(ended(ProblemCode::FailoverRunning, "n2"), Done(_)));
+        assert!(matches!(ended(ProblemCode::FailoverStuck, "n2"), Done(_)));
     }
 }

@@ -24,7 +24,7 @@ impl Session {
             return Err(CliError::EndedWithHint { reason: format!("nothing was done: {why}"), hint });
         }
 
-        let mut nodes = self.patchable_nodes(named).await?;
+        let mut nodes = self.patchable_nodes(status, named).await?;
         for detail in &nodes {
             command::for_node(&command, &detail.record.node)?;
         }
@@ -53,7 +53,11 @@ impl Session {
         Ok(PatchRun { command, reason, nodes, stage: Stage::Waiting, done: 0, tolerated, returns })
     }
 
-    async fn patchable_nodes(&self, named: &[NodeId]) -> Result<Vec<NodeDetail>, CliError> {
+    async fn patchable_nodes(
+        &self,
+        status: &ClusterStatus,
+        named: &[NodeId],
+    ) -> Result<Vec<NodeDetail>, CliError> {
         let mut names = BTreeSet::from_iter(named.iter().cloned());
         if names.is_empty() {
             let all: Vec<NodeLine> = self.client.get("/v1/nodes").await?;
@@ -63,7 +67,10 @@ impl Session {
         let mut nodes = vec![];
         for name in names {
             let detail: NodeDetail = self.client.get(&node_path(&name)).await?;
-            match obstacle(&detail).or(self.obstacle_to_move(&detail).await?) {
+            let lost_quorum = conditions::is_needed_for_quorum(status, &name)
+                .then(|| "the members have no quorum without it".to_owned());
+
+            match obstacle(&detail).or(lost_quorum).or(self.obstacle_to_move(&detail).await?) {
                 None => nodes.push(detail),
                 Some(why) if named.is_empty() => eprint_line(&format!("warning: {name} is left out: {why}"))?,
                 Some(why) => {
