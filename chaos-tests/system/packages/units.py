@@ -90,7 +90,7 @@ def an_upgrade_restarts_no_agent_that_would_not_come_back() -> None:
     before = second.run(runs)
 
     for mistake, words, correction in [
-        ("echo 'intervall = 1' >>", "intervall", "sed -i /intervall/d"),
+        ("sed -i '1i intervall = 1'", "intervall", "sed -i /intervall/d"),
         ("chmod 600", "may not read it", "chmod 644"),
     ]:
         said = second.run(f"{mistake} /etc/ha-agent/agent.toml; dpkg --install ./next/ha-agent_*.deb 2>&1")
