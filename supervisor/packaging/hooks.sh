@@ -24,7 +24,7 @@ agents_would_start() {
     config=/etc/ha-agent/agent.toml
     [ -e $config ] || return 0
     if [ "$(systemctl show --value -p DynamicUser ha-agent.service)" = yes ] && [ -z "$(find -L $config -perm -o=r)" ]; then
-        echo "$config: ha-agent.service may not read it; run 'chmod o+r $config'" >&2
+        echo "$config: ha-agent.service may not read it. Keep the key in a key_file, and run 'chmod o+r $config'." >&2
     elif /usr/bin/ha-agent read-config $config; then
         return 0
     fi
