@@ -31,6 +31,7 @@ TRIALS: dict[str, Callable[[Pair, Client], None]] = {
     "unmount": trials.unmount_hangs,
     "leader": trials.leader_loses_power,
     "switch": trials.switch_is_down,
+    "patch": trials.both_are_patched,
     "nowayout": trials.watchdog_cannot_be_disarmed,
     "no-bmc": trials.without_bmcs,
 }

@@ -12,6 +12,7 @@ from service.client import SERVICE_ADDRESS, Client
 # Longer than the lease, the release and the watchdog's timeout together.
 RESET_SECONDS = 25
 SWITCH_OUTAGE_SECONDS = 120
+PATCH_SECONDS_MAX = 1800
 
 
 def boot_of(node: Machine) -> str:
@@ -119,6 +120,27 @@ def programs_restart(pair: Pair, client: Client) -> None:
     require(last.started == first.started, "the service has restarted")
     require([boot_of(it) for it in pair.nodes] == boots, "a node was reset")
     print("ok: killing and restarting the feeder, the agent, the holder and each member stops nothing")
+
+
+def both_are_patched(pair: Pair, client: Client) -> None:
+    old, new = wait_until_fenceable(pair)
+    boots = [boot_of(node) for node in pair.nodes]
+    first = client.next_commit()
+
+    # One request for both reboots would outlast the machine's time limit for an answer.
+    pair.third.run("systemd-run --quiet --unit patch --remain-after-exit --uid root hactl patch --yes --run 'ssh {address} reboot'")
+    has_ended = "test $(systemctl show --value -p SubState patch) != running"
+    until("the patch ends", lambda: pair.third.run(f"{has_ended}; echo yes"), seconds=PATCH_SECONDS_MAX, every=10)
+    print(pair.third.run("journalctl --output cat --unit patch; systemctl is-active patch; systemctl stop patch"))
+
+    require(all(boot_of(node) not in boots for node in pair.nodes), "a server has not rebooted")
+    require(wait_until_fenceable(pair) == (new, old), f"the instance is not on {new.name}")
+    client.next_commit(not_on=old.name)
+
+    starts = {it.started for it in client.commits[:] if it.at >= first.at}
+    require(len(starts) == 2, f"PostgreSQL has run {len(starts)} times")
+    client.check_rows()
+    print("ok: `hactl patch` reboots both servers; the service moves once, and no committed row is lost")
 
 
 def switch_is_down(pair: Pair, client: Client) -> None:
