@@ -261,7 +261,7 @@ test-volumes: ## The holder against iSCSI, NVMe/TCP, NFS, multipath, reservation
 test-proofs: $(WITH_DEBUG) ## Fail PostgreSQL over while the BMC is dead and the old node still writes ## STORAGE=ceph or lio; FAILOVERS=3; PROGRAMS=DIR
 	@$(SYSTEM)/proofs/run $(DEBUG_DIR) "$(STORAGE)" $(call failovers_or,3)
 
-test-sites: $(WITH_DEBUG) ## Play the recipes for LVM, NFS and ZFS and a database on an NFS share, and fail them over ## ONLY="mariadb lvm thin share nfs", "zfs pacemaker" or old-lvm; FAILOVERS=4; LONG_LEASE=1; PROGRAMS=DIR
+test-sites: $(WITH_DEBUG) ## Play the recipes for LVM, NFS and ZFS and a database on an NFS share, and fail them over ## ONLY="lvm share nfs", zfs or old-lvm; FAILOVERS=4; LONG_LEASE=1; PROGRAMS=DIR
 	@$(SYSTEM)/sites/run $(DEBUG_DIR) $(call failovers_or,4) $(ONLY)
 
 # Unoptimised, a member takes most of an emulated processor, and starves the holder and systemd beside it.
