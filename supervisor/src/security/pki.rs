@@ -7,7 +7,7 @@ use crate::base::config::Home;
 use crate::security::invitation_terms::InvitationTerms;
 use ha_api::base::address::host_port;
 use ha_api::base::files::{self, FileError};
-use ha_api::security::certificate::{IssuedCert, PkiError, failed, generate_key, params};
+use ha_api::security::certificate::{IssuedCert, PkiError, failed, params};
 use jiff::Timestamp;
 use policies::MemberId;
 use rcgen::{
@@ -42,7 +42,7 @@ pub fn member_name(id: MemberId) -> String {
 }
 
 pub fn make_ca(cluster: &str, now: Timestamp) -> Result<IssuedCert, PkiError> {
-    let key = generate_key()?;
+    let key = KeyPair::generate().map_err(failed("generate the CA's key"))?;
     let cert = sign_ca(params(&format!("{cluster} ha-supervisor CA"), vec![], now)?, &key)?;
     Ok(IssuedCert { cert, key: Zeroizing::new(key.serialize_pem()) })
 }
@@ -98,7 +98,7 @@ fn params_like(old: &X509Certificate<'_>, now: Timestamp) -> Result<CertificateP
 
 /// Generates a key, and returns it and its public key, both in PEM.
 pub(crate) fn make_key() -> Result<(Zeroizing<String>, String), PkiError> {
-    let key = generate_key()?;
+    let key = KeyPair::generate().map_err(failed("generate a key"))?;
     Ok((Zeroizing::new(key.serialize_pem()), key.public_key_pem()))
 }
 
@@ -232,7 +232,7 @@ pub fn make_operator(ca: &IssuedCert, name: &str, now: Timestamp) -> Result<Issu
 }
 
 fn issue(ca: &IssuedCert, params: CertificateParams) -> Result<IssuedCert, PkiError> {
-    let key = generate_key()?;
+    let key = KeyPair::generate().map_err(failed("generate a key"))?;
     Ok(IssuedCert { cert: sign(ca, params, &key)?, key: Zeroizing::new(key.serialize_pem()) })
 }
 

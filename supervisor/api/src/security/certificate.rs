@@ -3,7 +3,7 @@
 use jiff::tz::TimeZone;
 use jiff::{Timestamp, ToSpan};
 use policies::UserId;
-use rcgen::{CertificateParams, DnType, ExtendedKeyUsagePurpose, KeyPair, PKCS_ECDSA_P256_SHA256};
+use rcgen::{CertificateParams, DnType, ExtendedKeyUsagePurpose, KeyPair};
 use zeroize::Zeroizing;
 
 /// Certificates last ten years, as long as the hardware, so that a forgotten renewal does not stop a cluster. A member is removed by `hactl
@@ -37,15 +37,9 @@ pub fn make_user(name: &UserId) -> Result<IssuedCert, PkiError> {
     let mut params = params(&format!("user/{name}"), vec![], Timestamp::now())?;
     params.not_after = rcgen::date_time_ymd(9999, 12, 31);
     params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ClientAuth];
-    let key = generate_key()?;
+    let key = KeyPair::generate().map_err(failed("generate a key"))?;
     let cert = params.self_signed(&key).map_err(failed("sign a certificate"))?;
     Ok(IssuedCert { cert: cert.pem(), key: Zeroizing::new(key.serialize_pem()) })
-}
-
-/// The curve is named, because the library's default differs between its versions. With P-384, a member spends a tenth of its time on
-/// handshakes while holders connect.
-pub fn generate_key() -> Result<KeyPair, PkiError> {
-    KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256).map_err(failed("generate a key"))
 }
 
 pub fn params(name: &str, subject_names: Vec<String>, now: Timestamp) -> Result<CertificateParams, PkiError> {
@@ -67,15 +61,4 @@ pub fn params(name: &str, subject_names: Vec<String>, now: Timestamp) -> Result<
 
 pub fn failed(doing: &'static str) -> impl FnOnce(rcgen::Error) -> PkiError {
     move |source| PkiError::Generate { doing, source }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_users_key_is_on_the_curve_with_cheap_handshakes() {
-        let issued = make_user(&"anna".parse().unwrap()).unwrap();
-        assert_eq!(KeyPair::from_pem(&issued.key).unwrap().algorithm(), &PKCS_ECDSA_P256_SHA256);
-    }
 }

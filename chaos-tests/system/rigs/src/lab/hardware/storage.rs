@@ -193,7 +193,7 @@ async fn make_certificate(key: &Path, certificate: &Path) -> Result<(), HarnessE
     let (key, certificate) = (key.to_string_lossy(), certificate.to_string_lossy());
     let name = format!("subjectAltName=IP:{}", at::STORAGE);
     let words =
-        ["req", "-x509", "-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:P-256", "-nodes", "-days", "7"];
+        ["req", "-x509", "-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:P-384", "-nodes", "-days", "7"];
     // Otherwise it is an authority's, which nobody takes for a server's.
     let own = ["-subj", "/CN=the lab's storage", "-addext", "basicConstraints=critical,CA:FALSE"];
     let rest = ["-addext", &name, "-keyout", &key, "-out", &certificate];
