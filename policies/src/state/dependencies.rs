@@ -122,13 +122,20 @@ pub(crate) enum Comparison<'a> {
     Shared {
         spare: &'a NodeId,
         dependency: &'a Dependency,
-        why: &'a str,
-        replica_wait: Option<ReplicaWait>,
+        sign: SharedSign<'a>,
     },
     Unknown {
         dependency: &'a Dependency,
         why: String,
     },
+}
+
+/// What shows that a move to a spare would not help.
+#[derive(Clone, Copy)]
+pub(crate) enum SharedSign<'a> {
+    /// The spare's own test has failed, with this error.
+    FailedTest(&'a str),
+    ReplicaWait(ReplicaWait),
 }
 
 /// Whether one spare has one fault of the instance's node.
@@ -202,8 +209,12 @@ impl<'a> Comparison<'a> {
             Comparison::Testing { dependency } => {
                 Err(Waiting::SparesTesting { node, dependency: dependency.clone() })
             }
-            Comparison::Shared { spare, dependency, replica_wait, .. } => {
+            Comparison::Shared { spare, dependency, sign } => {
                 let (dependency, spare) = (dependency.clone(), Some(spare.clone()));
+                let replica_wait = match sign {
+                    SharedSign::FailedTest(_) => None,
+                    SharedSign::ReplicaWait(wait) => Some(wait),
+                };
                 Err(Waiting::SharedFault { node, dependency, spare, replica_wait })
             }
             Comparison::Unknown { dependency, why } => {
@@ -220,7 +231,11 @@ impl<'a> Comparison<'a> {
                 Blame::Shared { spare: spare.clone(), why }
             }
             Comparison::Testing { .. } => Blame::Unknown { why: "the spares are testing it".to_owned() },
-            Comparison::Shared { spare, why, .. } => {
+            Comparison::Shared { spare, sign, .. } => {
+                let why = match sign {
+                    SharedSign::FailedTest(error) => error,
+                    SharedSign::ReplicaWait(wait) => wait.text(),
+                };
                 Blame::Shared { spare: spare.clone(), why: why.to_owned() }
             }
             Comparison::Unknown { why, .. } => Blame::Unknown { why },
@@ -333,7 +348,8 @@ impl ClusterState {
             match spare_result(faults, counts, finding_of) {
                 SpareResult::Works(fault) => drop(working.insert(spare, fault)),
                 SpareResult::Fails { dependency, why } => {
-                    shared.get_or_insert(Comparison::Shared { spare, dependency, why, replica_wait: None });
+                    let sign = SharedSign::FailedTest(why);
+                    shared.get_or_insert(Comparison::Shared { spare, dependency, sign });
                 }
                 SpareResult::Pending => is_pending = true,
                 SpareResult::Untestable { why } => {

@@ -19,6 +19,9 @@ impl ProblemContext<'_> {
                 let obstacle = reason.map(|it| format!("; it is not moved: {}", self.obstacle(it)));
                 format!("the fault is {node}'s, as {spare} does not have it{}", obstacle.unwrap_or_default())
             }
+            Blame::Shared { spare, why } if is_of_drbd(record, outage) => {
+                format!("a move would not help ({spare}: {why})")
+            }
             Blame::Shared { spare, why } => {
                 format!("the fault is the {}'s, so a move would not help ({spare}: {why})", place(outage))
             }
@@ -46,7 +49,7 @@ pub(super) fn advice(record: &InstanceRecord, outage: &DependencyOutage) -> Advi
     let (name, node, place) = (&record.instance.name, &record.node, place(outage));
     let failing = Vec::from_iter(outage.faults.iter().map(|it| it.dependency.to_string())).join(", ");
 
-    if outage.faults.iter().all(|it| record.failing_replica(it).is_some()) {
+    if is_of_drbd(record, outage) {
         return advice_for_drbd(record, &outage.blame, &failing);
     }
 
@@ -59,6 +62,11 @@ pub(super) fn advice(record: &InstanceRecord, outage: &DependencyOutage) -> Advi
             "check the {place}, and {node}'s connection to it ({failing}); the service returns by itself once that works"
         ),
     })
+}
+
+/// True if only DRBD volumes fail. The nodes then share no storage that could be at fault.
+fn is_of_drbd(record: &InstanceRecord, outage: &DependencyOutage) -> bool {
+    outage.faults.iter().all(|it| record.failing_replica(it).is_some())
 }
 
 fn advice_for_drbd(record: &InstanceRecord, blame: &Blame, failing: &str) -> Advice {

@@ -3,7 +3,7 @@
 //! A spare cannot test such a volume, because a secondary cannot be read. What the two replicas wait for takes the place of that test.
 //! Whether the spare's copy has every write is not decided here: each failover asks `state/instance/replication.rs`.
 
-use super::{Comparison, Finding};
+use super::{Comparison, Finding, SharedSign};
 use crate::model::Waiting;
 use crate::model::waiting::ReplicaWait;
 use crate::state::{ClusterState, InstanceRecord, NodeRecord};
@@ -18,12 +18,7 @@ impl ClusterState {
         fault: &'a DependencyFault,
     ) -> Option<Comparison<'a>> {
         let (spare, wait) = self.replica_wait(record, host, self.compared_replica(record, fault)?)?;
-        Some(Comparison::Shared {
-            spare,
-            dependency: &fault.dependency,
-            why: wait.text(),
-            replica_wait: Some(wait),
-        })
+        Some(Comparison::Shared { spare, dependency: &fault.dependency, sign: SharedSign::ReplicaWait(wait) })
     }
 
     /// Set if DRBD holds back the writes to one of the instance's volumes, even if the holder has not reported that as a fault yet.
