@@ -234,12 +234,7 @@ impl Patcher<'_> {
 
     async fn run_command(&mut self, node: &NodeId) -> Result<Stage, CliError> {
         let detail = self.node(node).await?;
-        if !conditions::is_in_own_maintenance(&detail.record, &self.run.reason)? {
-            return Err(CliError::Ended(format!("somebody has ended the maintenance of {node}")));
-        }
-        if !detail.residents().is_empty() {
-            return Err(CliError::Ended(format!("{node} still has {}", listed(detail.residents()))));
-        }
+        conditions::check_out_of_service(&detail, &self.run.reason)?;
 
         let (command, boot) =
             (command::for_node(&self.run.command, &detail.record.node)?, conditions::boot(&detail));

@@ -307,7 +307,7 @@ fn failing_step(first: &Intent) -> FailingStep {
 mod tests {
     use super::*;
     use crate::api::views::explain::explain;
-    use crate::fixture::{BEGIN, ClusterFixture, mid_failover, name};
+    use crate::fixture::{BEGIN, ClusterFixture, healthy, mid_failover, moved, name};
 
     /// Returns the text that `explain` appends to this reason for n1, `seconds` after 05:20:00. The fence of n1 began at 05:21:00.
     fn added(fixture: &mut ClusterFixture, reason: &Waiting, seconds: u64) -> String {
@@ -324,6 +324,18 @@ mod tests {
         fixture.state.nodes.get_mut(&name("n1")).unwrap().verdict = Verdict::Degraded;
         assert_eq!(added(&mut fixture, &reason, 68), "; about 30s left");
         assert_eq!(added(&mut fixture, &reason, 90), "", "it is overdue");
+    }
+
+    #[test]
+    fn a_node_that_an_order_has_fenced_is_not_listed_as_healthy() {
+        let mut fixture = healthy();
+        let proof = moved().last_plan().proof.clone().unwrap();
+        let n2 = fixture.state.nodes.get_mut(&name("n2")).unwrap();
+        n2.state = NodeState::Quarantined { plan: PlanId(9), proof, unclean: None };
+
+        let facts = Facts { state: &fixture.state, view: &fixture.view, now: Wall(BEGIN) };
+        let listed = Vec::from_iter(facts.nodes().into_iter().map(|it| it.verdict));
+        assert_eq!(listed, [Verdict::Healthy, Verdict::Unknown, Verdict::Healthy]);
     }
 
     #[test]

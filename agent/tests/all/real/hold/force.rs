@@ -1,7 +1,7 @@
 //! What the holder kills, and when: a unit that serves nobody, and the processes that keep a volume mounted.
 
 use super::rig::{DAEMON, LIMITS, MOUNT_USER, Rig, assignment, db, hold, release};
-use vocabulary::{HolderOrder, Service, ServiceAssignment, StopForce};
+use vocabulary::{HolderOrder, Service, ServiceAssignment, ServicePart, StopForce};
 
 /// Like Debian's PostgreSQL in a deadlock: the stop command waits for the daemon, and fails if that was killed.
 const DEADLOCKED: &str = "[Service]\nExecStart=sh -c 'trap \"\" TERM; sleep infinity & wait'\nTimeoutStopSec=1h\n\
@@ -77,6 +77,18 @@ fn a_stop_command_that_writes_is_progress() {
     rig.leader.order(release_with(&service, StopForce::OtherUsers));
     let holding = rig.state("has not stopped yet");
     assert!(!holding.state.to_string().contains("idle"), "{}", holding.state);
+
+    rig.node.run("touch /run/enough");
+    rig.expect_released();
+}
+
+#[test]
+fn a_unit_that_is_still_stopping_is_not_reported_as_stopped() {
+    let Some((rig, service)) = Rig::running(&[("app.service", SAVED_BY_STOP_COMMAND)]) else { return };
+
+    rig.leader.order(release_with(&service, StopForce::OtherUsers));
+    let not_up = rig.state("has not stopped yet").parts;
+    assert!(!not_up.iter().any(|it| matches!(it.part, ServicePart::Unit { .. })), "{not_up:?}");
 
     rig.node.run("touch /run/enough");
     rig.expect_released();

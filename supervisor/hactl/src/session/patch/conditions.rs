@@ -6,7 +6,7 @@ use crate::session::follow::progress::BEHIND_MAX;
 use OrderProgress::{Done, Ended, UnderWay};
 use ha_api::base::variant::variant_name;
 use ha_api::progress::OrderProgress;
-use ha_api::types::{ClusterStatus, MemberLine, NodeDetail, ProblemLine};
+use ha_api::types::{ClusterStatus, MemberLine, NodeDetail, ProblemLine, listed};
 use policies::query::problems::{Impact, ProblemCode, Severity};
 use policies::{BootId, InstanceId, NodeId, NodeRecord, Verdict};
 use std::collections::BTreeSet;
@@ -193,6 +193,18 @@ pub(super) fn is_in_own_maintenance(record: &NodeRecord, reason: &str) -> Result
     }
 }
 
+/// The last check before the command: the node is still in the patch's maintenance, and has no instance.
+pub(super) fn check_out_of_service(detail: &NodeDetail, reason: &str) -> Result<(), CliError> {
+    let node = &detail.record.node.name;
+    if !is_in_own_maintenance(&detail.record, reason)? {
+        return Err(CliError::Ended(format!("somebody has ended the maintenance of {node}")));
+    }
+    if !detail.residents().is_empty() {
+        return Err(CliError::Ended(format!("{node} still has {}", listed(detail.residents()))));
+    }
+    Ok(())
+}
+
 fn unless_outage(
     status: &ClusterStatus,
     tolerated: &BTreeSet<InstanceId>,
@@ -207,7 +219,9 @@ mod tests {
     use crate::fixture::{held, mid_failover, name};
     use crate::render::tests::status_of;
     use policies::query::problems::Problem;
-    use policies::{Epoch, HolderBinding, HolderIdentity, LogIndex, MachineId, MemberId, Observation};
+    use policies::{
+        Epoch, HolderBinding, HolderIdentity, LogIndex, MachineId, MemberId, Observation, Order, Wall,
+    };
 
     /// A node that is up in this boot.
     fn node(boot: u64) -> NodeDetail {
@@ -297,6 +311,22 @@ mod tests {
             ..status.members[0].clone()
         });
         assert_eq!(line(may_reboot(&status, &BTreeSet::new(), &name("n1"))), "done: ");
+    }
+
+    #[test]
+    fn the_command_runs_only_for_an_empty_node_in_the_patchs_own_maintenance() {
+        let refusal = |node: &str, maintenance: Option<&str>| {
+            let mut detail = held().facts().node(&name(node)).unwrap();
+            detail.record.maintenance = maintenance.map(|reason| Order::new(&"anna".into(), reason, Wall(0)));
+            check_out_of_service(&detail, "patch").err().map(|it| it.to_string())
+        };
+
+        assert_eq!(refusal("n2", Some("patch")), None);
+        assert_eq!(refusal("n2", None).unwrap(), "hactl: somebody has ended the maintenance of n2");
+        assert!(
+            refusal("n2", Some("new fan")).unwrap().contains("anna has put n2 into maintenance (new fan)")
+        );
+        assert_eq!(refusal("n1", Some("patch")).unwrap(), "hactl: n1 still has orders");
     }
 
     /// The status of a cluster whose one member leads, with only this problem.
