@@ -150,9 +150,9 @@ pub(super) fn unit_lacks(
                 ));
             }
 
-            // systemd skips a member whose condition is false, and the service runs without it.
+            // The service runs without a member that it does not start, or that systemd skips for a condition.
             let mut files = conditions::missing_files(&unit.conditions, &later);
-            if is_member && !files.is_empty() {
+            if is_member && (!group.starts(&unit.id) || !files.is_empty()) {
                 continue;
             }
             files.extend(conditions::missing_files(&unit.asserts, &later));

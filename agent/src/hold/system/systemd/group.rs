@@ -97,6 +97,14 @@ impl Group {
         [&self.unit].into_iter().chain(self.members_with(Need::Essential))
     }
 
+    /// Whether the start of the unit leads to that of this member, at once or by a trigger. `PartOf=` alone starts nothing.
+    pub(crate) fn starts(&self, id: &str) -> bool {
+        let starts = |parent: &Description, child: &Description| {
+            [&parent.requires, &parent.wants, &parent.triggers].iter().any(|it| it.contains(&child.id))
+        };
+        linked(&Vec::from_iter(self.units().cloned()), starts).iter().any(|it| it == id)
+    }
+
     pub(super) fn members_with(&self, need: Need) -> impl Iterator<Item = &Arc<Description>> {
         self.members.iter().filter(move |it| it.need == need).map(|it| &it.unit)
     }
@@ -404,6 +412,20 @@ mod tests {
             "rpc-svcgssd.service PartOf nfs-server.service",
         ]);
         assert_eq!(needs(&nfs), [Need::Essential, Need::Optional]);
+    }
+
+    #[test]
+    fn a_part_that_nothing_wants_is_not_started_nor_is_what_it_wants() {
+        let group = group_of(&[
+            "shop.service Wants shop-dump.timer",
+            "shop-dump.timer Triggers dump.service",
+            "old.service PartOf shop.service",
+            "old.service Wants old-mail.service",
+        ]);
+        assert_eq!(members(&group), ["old.service", "shop-dump.timer", "old-mail.service", "dump.service"]);
+
+        let started = Vec::from_iter(members(&group).into_iter().filter(|it| group.starts(it)));
+        assert_eq!(started, ["shop-dump.timer", "dump.service"]);
     }
 
     #[test]

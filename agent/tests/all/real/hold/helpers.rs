@@ -46,6 +46,19 @@ fn a_helper_that_dies_is_named_and_started_again_while_its_service_runs_on() {
     }
 }
 
+/// Like Postfix in Debian 13, whose `Conflicts=` makes systemd load a part that cannot start.
+#[test]
+fn a_spare_needs_nothing_for_a_part_that_the_service_does_not_start() {
+    let mail = daemon_with("Conflicts=mail@old.service\nWants=mail@new.service");
+    let part = daemon_with("PartOf=mail.service\nAssertPathExists=/etc/mail-%i");
+    let Some((rig, service)) = Rig::with_files(&[("mail.service", &mail), ("mail@.service", &part)]) else {
+        return;
+    };
+    rig.start_holder();
+
+    assert_eq!(rig.lacks(&service), "mail@new.service needs /etc/mail-new; install or copy it");
+}
+
 #[test]
 fn a_daemon_behind_a_one_shot_unit_is_watched_from_its_start() {
     let Some((rig, service)) = with_wrapper() else { return };
