@@ -49,6 +49,8 @@ pub(super) struct Capability {
     pub(super) reach: Vec<(ReachTarget, Reachability)>,
     /// The other voters that could lead.
     pub(super) capable: Vec<MemberId>,
+    /// When this member first compared its reach.
+    started: Option<Mono>,
     /// The last poll that shows that the holders reach this member.
     holder_polled: Option<Mono>,
     /// The last poll of the holder on this member's own machine. It passes no firewall.
@@ -139,15 +141,18 @@ impl Engine {
             if receives_heartbeats { Contact::Answered } else { Contact::Failed },
             now,
         );
+
         // Holder processes poll the members at different moments. After the polls stop, record no result for one interval, so that a stopped
-        // holder does not appear to reach some members but not others.
-        match self.capability.holder_polled {
-            Some(at) if now < at + POLL_GAP_MAX => {
-                targets.record(ReachTarget::Holders, Contact::Answered, now);
-            }
-            Some(at) if now < at + POLL_GAP_MAX + HOLDER_POLL => targets.forget(&ReachTarget::Holders),
-            Some(_) | None => targets.record(ReachTarget::Holders, Contact::Failed, now),
+        // holder does not appear to reach some members but not others. A member that has just started waits as long for its first poll.
+        let (polled, started) = (self.capability.holder_polled, *self.capability.started.get_or_insert(now));
+        if polled.is_some_and(|at| now < at + POLL_GAP_MAX) {
+            targets.record(ReachTarget::Holders, Contact::Answered, now);
+        } else if now < polled.unwrap_or(started) + POLL_GAP_MAX + HOLDER_POLL {
+            targets.forget(&ReachTarget::Holders);
+        } else {
+            targets.record(ReachTarget::Holders, Contact::Failed, now);
         }
+
         let others =
             self.leader_state.fresh_reports(now).filter(|it| it.member != self.me).flat_map(|it| &it.reach);
         let due;

@@ -21,6 +21,12 @@ struct Trio {
 
 impl Trio {
     fn new() -> Trio {
+        let mut trio = Trio::just_started();
+        trio.run(5);
+        trio
+    }
+
+    fn just_started() -> Trio {
         let engines = (1..=3).map(|id| (id, Engine::new(MemberId(id), BootId(id), "room"))).collect();
         let (leaders, incapable, without_reports, cut) = Default::default();
         let mut trio = Trio {
@@ -43,7 +49,6 @@ impl Trio {
         trio.feed_all(|| Input::Voters((1..=3).map(MemberId).collect()));
         trio.commit(&Command::ApplyInventory(Box::new(documents)));
         trio.elect(1);
-        trio.run(5);
         trio
     }
 
@@ -111,6 +116,14 @@ impl Trio {
         self.feed(id, Input::PowerRead { node, power: (!is_cut).then_some(Power::On), took: Millis(0) });
     }
 
+    /// The holder of `a` polls these members, and then rests.
+    fn rest_after_polls_of(&mut self, members: &[u64]) {
+        for member in members {
+            self.feed(*member, Input::HolderPolled("a".parse().unwrap()));
+        }
+        self.run(REST_MIN.0 / 1000);
+    }
+
     fn run(&mut self, seconds: u64) {
         for _ in 0..seconds * 1000 / TICK {
             self.now += TICK;
@@ -127,10 +140,21 @@ impl Trio {
 fn a_follower_that_no_holder_polls_is_cut_off_even_if_the_holders_rest() {
     let mut trio = Trio::new();
     for _ in 0..4 {
-        trio.feed(1, Input::HolderPolled("a".parse().unwrap()));
-        trio.feed(2, Input::HolderPolled("a".parse().unwrap()));
-        trio.run(REST_MIN.0 / 1000);
+        trio.rest_after_polls_of(&[1, 2]);
     }
+    assert_eq!(Vec::from_iter(trio.incapable.into_keys()), [3]);
+}
+
+#[test]
+fn a_member_that_starts_while_a_failover_is_due_waits_for_the_poll_of_a_resting_holder() {
+    let mut trio = Trio::just_started();
+    trio.fail("b");
+
+    trio.rest_after_polls_of(&[1, 2]);
+    assert!(trio.incapable.is_empty());
+
+    trio.rest_after_polls_of(&[1, 2]);
+    trio.rest_after_polls_of(&[1, 2]);
     assert_eq!(Vec::from_iter(trio.incapable.into_keys()), [3]);
 }
 
