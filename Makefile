@@ -16,7 +16,7 @@ export MALLOC_CONF ?= thp:always,metadata_thp:always
 ALL = --locked --workspace --features simulator/sim
 # What the demo starts, as CRATE/PROGRAM, and the minutes of processor time that its first build takes (docs/performance.md).
 DEMO_PROGRAMS = demo/demo demo/rack $(addprefix ha-supervisor/,ha-supervisord hactl ha-agent)
-DEMO_MINUTES = 12
+DEMO_MINUTES = 6
 # The programs that are shipped, as CRATE/PROGRAM.
 SHIPPED = $(addprefix ha-supervisor/,ha-supervisord hactl ha-agent ha-storage ha-ceph)
 # Selects such programs. Naming their crates keeps out the features that only tests need.
