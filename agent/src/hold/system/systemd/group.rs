@@ -70,6 +70,8 @@ pub(super) enum Need {
     Optional,
     /// It runs once, or only when something else starts it.
     Transient,
+    /// Nothing starts it, or only the node's own units do. `PartOf=` alone only stops it with the group.
+    Unused,
 }
 
 /// A unit that the group starts, and that is no member.
@@ -97,12 +99,9 @@ impl Group {
         [&self.unit].into_iter().chain(self.members_with(Need::Essential))
     }
 
-    /// Whether the start of the unit leads to that of this member, at once or by a trigger. `PartOf=` alone starts nothing.
+    /// False for a member that only stops with the group.
     pub(crate) fn starts(&self, id: &str) -> bool {
-        let starts = |parent: &Description, child: &Description| {
-            [&parent.requires, &parent.wants, &parent.triggers].iter().any(|it| it.contains(&child.id))
-        };
-        linked(&Vec::from_iter(self.units().cloned()), starts).iter().any(|it| it == id)
+        !self.members_with(Need::Unused).any(|it| it.id == id)
     }
 
     pub(super) fn members_with(&self, need: Need) -> impl Iterator<Item = &Arc<Description>> {
@@ -256,9 +255,11 @@ fn first_shared(
 
 /// `units` are `unit` and then its members.
 fn classify_members(unit: &Description, units: &[Arc<Description>]) -> Vec<Member> {
-    let started = linked(units, |parent, child| {
+    let starts = |parent: &Description, child: &Description| {
         parent.requires.contains(&child.id) || parent.wants.contains(&child.id)
-    });
+    };
+    let started = linked(units, starts);
+    let used = linked(units, |parent, child| starts(parent, child) || parent.triggers.contains(&child.id));
     let required = linked(units, |parent, child| parent.requires.contains(&child.id));
 
     let keeps_running = |it: &Description| !it.is_one_shot && it.load_state == "loaded";
@@ -271,7 +272,12 @@ fn classify_members(unit: &Description, units: &[Arc<Description>]) -> Vec<Membe
         let is_relied_on = required.contains(&member.id) || is_behind_wrapper;
         let runs_on_demand = member.stops_when_unneeded || !member.triggered_by.is_empty();
 
-        if !started.contains(&member.id) || !keeps_running(member) {
+        // The unit may also need a member by way of a unit that is none.
+        let is_used = used.contains(&member.id) || member.started_by.iter().any(|it| !is_node_unit_name(it));
+
+        if !is_used {
+            Need::Unused
+        } else if !started.contains(&member.id) || !keeps_running(member) {
             Need::Transient
         } else if unit.kind() == "target" || (is_relied_on && !runs_on_demand) {
             Need::Essential
@@ -378,7 +384,7 @@ mod tests {
             "indexer.service PartOf shop.service",
         ]);
         assert_eq!(members(&group), ["indexer.service", "shop-mail.service"]);
-        assert_eq!(needs(&group), [Need::Transient, Need::Optional]);
+        assert_eq!(needs(&group), [Need::Unused, Need::Optional]);
     }
 
     #[test]
@@ -415,17 +421,22 @@ mod tests {
     }
 
     #[test]
-    fn a_part_that_nothing_wants_is_not_started_nor_is_what_it_wants() {
+    fn a_part_is_started_unless_nothing_but_the_node_wants_it() {
         let group = group_of(&[
             "shop.service Wants shop-dump.timer",
+            "shop.service Requires helper.service",
             "shop-dump.timer Triggers dump.service",
+            "helper.service Requires worker.service",
+            "multi-user.target Wants enabled.service",
+            "enabled.service PartOf shop.service",
             "old.service PartOf shop.service",
-            "old.service Wants old-mail.service",
+            "worker.service PartOf shop.service",
         ]);
-        assert_eq!(members(&group), ["old.service", "shop-dump.timer", "old-mail.service", "dump.service"]);
 
-        let started = Vec::from_iter(members(&group).into_iter().filter(|it| group.starts(it)));
-        assert_eq!(started, ["shop-dump.timer", "dump.service"]);
+        let (started, others): (Vec<_>, Vec<_>) =
+            members(&group).into_iter().partition(|it| group.starts(it));
+        assert_eq!(started, ["shop-dump.timer", "worker.service", "dump.service"]);
+        assert_eq!(others, ["enabled.service", "old.service"]);
     }
 
     #[test]
