@@ -127,6 +127,9 @@ def both_are_patched(pair: Pair, client: Client) -> None:
     boots = [boot_of(node) for node in pair.nodes]
     first = client.next_commit()
 
+    # The rig has taken ssh out of the boot, and the page's drills have reset both servers since.
+    pair.on_both("systemctl start ssh")
+
     # One request for both reboots would outlast the machine's time limit for an answer.
     pair.third.run("systemd-run --quiet --unit patch --remain-after-exit --uid root hactl patch --yes --run 'ssh {address} reboot'")
     has_ended = "test $(systemctl show --value -p SubState patch) != running"
