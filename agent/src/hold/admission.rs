@@ -8,7 +8,7 @@ pub(super) use neighbours::overlap;
 pub(super) use warnings::warnings;
 
 use super::check;
-use super::system::systemd::{self, Description, Group, LeftOut, SystemdError};
+use super::system::systemd::{self, Description, Group, SystemdError};
 use super::system::unit_files::{self, GUARD};
 use super::system::{conditions, mounts};
 use crate::config::{Allowance, CheckServer, HoldConfig, toml_list};
@@ -163,10 +163,10 @@ pub(super) fn unit_lacks(
             );
         }
 
-        for left_out in &group.left_out {
-            if let LeftOut::NotInstalled { unit, is_required: true } = left_out {
-                lacks.push(format!("{named} needs {unit}, which is not installed; install it"));
-            }
+        for unmet in &group.unmet {
+            let (name, required_by) = (&unmet.unit.id, &unmet.required_by);
+            let fault = load_fault(name, &unmet.unit);
+            lacks.extend(fault.map(|fault| format!("{required_by} needs {name}, which {fault}")));
         }
     }
 
@@ -220,11 +220,16 @@ pub(super) fn is_installed(program: &str) -> bool {
 }
 
 pub(super) fn not_loaded(name: &str, unit: &Description) -> Option<String> {
+    load_fault(name, unit).map(|fault| format!("unit {name} {fault}"))
+}
+
+/// Why systemd cannot load the unit and how to mend that, as the rest of a sentence about it.
+fn load_fault(name: &str, unit: &Description) -> Option<String> {
     match unit.load_state.as_str() {
         "loaded" => None,
-        "not-found" => Some(format!("unit {name} is not installed; install it")),
-        "masked" => Some(format!("unit {name} is masked; run `systemctl unmask {name}`")),
-        other => Some(format!("unit {name} cannot be loaded ({other}); see `systemctl status {name}`")),
+        "not-found" => Some("is not installed; install it".to_owned()),
+        "masked" => Some(format!("is masked; run `systemctl unmask {name}`")),
+        other => Some(format!("cannot be loaded ({other}); see `systemctl status {name}`")),
     }
 }
 

@@ -62,7 +62,7 @@ fn left_out_warning(name: &UnitName, left_out: &LeftOut, groups: &Groups<'_>) ->
             "{name} starts {unit}, which {with} starts too and so keeps running after a move; if it belongs to the service, give \
              it PartOf={name}"
         )),
-        LeftOut::NotInstalled { unit, .. } => Some(format!(
+        LeftOut::NotInstalled { unit } => Some(format!(
             "{name} starts {unit}, which is not installed; install it, or remove the dependency"
         )),
     }
@@ -74,7 +74,7 @@ fn foreign_sockets(group: &Group, groups: &Groups<'_>) -> Result<Vec<String>, Sy
         group.left_out.iter().any(|left_out| match left_out {
             LeftOut::StartedAtBoot { unit }
             | LeftOut::Shared { unit, .. }
-            | LeftOut::NotInstalled { unit, .. } => unit == socket,
+            | LeftOut::NotInstalled { unit } => unit == socket,
         })
     };
 

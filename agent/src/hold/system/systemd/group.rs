@@ -5,7 +5,7 @@
 
 use super::description::{self, Description, describe};
 use super::{SystemdError, lock};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex};
 use vocabulary::UnitName;
 
@@ -53,6 +53,7 @@ pub(crate) struct Group {
     /// The templates, such as `echo@.service`, of which a socket with `Accept=yes` starts an instance for each connection.
     pub(crate) templates: Vec<String>,
     pub(crate) left_out: Vec<LeftOut>,
+    pub(crate) unmet: Vec<UnmetRequirement>,
 }
 
 #[derive(Debug)]
@@ -79,7 +80,14 @@ pub(super) enum Need {
 pub(crate) enum LeftOut {
     StartedAtBoot { unit: String },
     Shared { unit: String, with: String },
-    NotInstalled { unit: String, is_required: bool },
+    NotInstalled { unit: String },
+}
+
+/// A unit that the group cannot work without, and that systemd cannot load. It need not be a member.
+#[derive(Debug)]
+pub(crate) struct UnmetRequirement {
+    pub(crate) unit: Arc<Description>,
+    pub(crate) required_by: String,
 }
 
 impl Group {
@@ -143,15 +151,14 @@ fn find(unit: Arc<Description>, describe: Describe<'_>) -> Result<Group, Systemd
     };
 
     for starter in units.iter().filter(|it| it.kind() != "service" && !is_node_unit(it)) {
-        let required = starter.requires.iter().chain(&starter.triggers).map(|name| (name, true));
-        for (name, is_required) in required.chain(starter.wants.iter().map(|name| (name, false))) {
+        for name in starter.requires.iter().chain(&starter.triggers).chain(&starter.wants) {
             if is_candidate(starter, name) && describe(name)?.load_state == "not-found" {
-                left_out.push(LeftOut::NotInstalled { unit: name.clone(), is_required });
+                left_out.push(LeftOut::NotInstalled { unit: name.clone() });
             }
         }
     }
 
-    Ok(Group {
+    let mut group = Group {
         members: classify_members(&unit, &units),
         templates: units
             .iter()
@@ -159,8 +166,34 @@ fn find(unit: Arc<Description>, describe: Describe<'_>) -> Result<Group, Systemd
             .map(|it| format!("{}@.service", it.prefix()))
             .collect(),
         left_out,
+        unmet: vec![],
         unit,
-    })
+    };
+    group.unmet = unmet_requirements(&group, describe)?;
+    Ok(group)
+}
+
+/// systemd refuses to start a unit if it cannot load one that a chain of `Requires=` leads to, with or without `After=`. It also refuses
+/// a socket, timer or path unit if it cannot load the unit that this would start.
+fn unmet_requirements(group: &Group, describe: Describe<'_>) -> Result<Vec<UnmetRequirement>, SystemdError> {
+    let triggers = group.units().filter(|it| it.is_trigger() && group.starts(&it.id));
+    let mut pending = Vec::from_iter(group.watched_units().chain(triggers).cloned());
+    let mut seen = BTreeSet::from_iter(pending.iter().map(|it| it.id.clone()));
+
+    let mut unmet = vec![];
+    while let Some(parent) = pending.pop() {
+        let triggered = parent.triggers.iter().filter(|_| group.contains(&parent.id));
+        let names = parent.requires.iter().chain(triggered).filter(|it| is_candidate(&parent, it));
+        for name in names.filter(|it| seen.insert((*it).clone())) {
+            let unit = describe(name)?;
+            if unit.load_state == "loaded" {
+                pending.push(unit);
+            } else {
+                unmet.push(UnmetRequirement { unit, required_by: parent.id.clone() });
+            }
+        }
+    }
+    Ok(unmet)
 }
 
 /// `unit`, then what it starts or consists of, the nearest first.

@@ -1,6 +1,7 @@
 //! A helper that dies is started again, and one that ends by design is left alone.
 
 use super::rig::{DAEMON, Rig, check, hold, hold_with_restarts};
+use crate::real::isolation::wait_until;
 use serde_json::json;
 use vocabulary::Service;
 
@@ -57,6 +58,31 @@ fn a_spare_needs_nothing_for_a_part_that_the_service_does_not_start() {
     rig.start_holder();
 
     assert_eq!(rig.lacks(&service), "mail@new.service needs /etc/mail-new; install or copy it");
+}
+
+#[test]
+fn a_spare_lacks_each_required_unit_for_which_systemd_refuses_the_start() {
+    // Neither cache.service nor what it requires moves with app.service, and no `After=` orders them.
+    let app = daemon_with("Requires=cache.service\nWants=absent.service");
+    let cache = daemon_with("Requires=store.service");
+    let Some((rig, service)) = Rig::with_files(&[("app.service", &app)]) else { return };
+    let expect_lacks = |expected: &str| wait_until(expected, || rig.lacks(&service) == expected);
+
+    rig.start_holder();
+    assert_eq!(rig.lacks(&service), "app.service needs cache.service, which is not installed; install it");
+
+    rig.install(&[("cache.service", &cache)]);
+    expect_lacks("cache.service needs store.service, which is not installed; install it");
+    assert!(!rig.node.succeeds("systemctl start cache"));
+
+    rig.node.run("systemctl mask store.service");
+    expect_lacks("cache.service needs store.service, which is masked; run `systemctl unmask store.service`");
+    assert!(!rig.node.succeeds("systemctl start cache"));
+
+    rig.node.run("systemctl unmask store.service");
+    rig.install(&[("store.service", DAEMON)]);
+    expect_lacks("");
+    rig.run_service(&service);
 }
 
 #[test]
