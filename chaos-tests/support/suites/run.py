@@ -1,7 +1,7 @@
 """Runs suites, and ends with a table of what ran, what was skipped and why. Start it in the root of the repository.
 
     run.py test                 those suites of table.py, until one fails
-    run.py ci [SECONDS]         the same for the suites that CI adds; none begins after SECONDS
+    run.py ci [SECONDS]         the same for the suites that CI adds, without those that would not end within SECONDS
     run.py all                  every suite that has not yet passed on this commit and tree (FRESH=1: every suite)
     run.py one NAME COMMAND...  the command of one suite; for make targets whose tests can skip
 
@@ -54,20 +54,22 @@ def run_suite(suite: Suite, selection: Selection, is_root: bool) -> Result:
     return replace(result, may_skip=selection is Selection.CI and suite.may_skip_in_ci)
 
 
-def run_suites(suites: list[Suite], selection: Selection, is_root: bool, memory: Memory, begin_by: float) -> list[Result]:
+def run_suites(suites: list[Suite], selection: Selection, is_root: bool, memory: Memory, end_by: float) -> list[Result]:
     results = dict(memory.passed) if selection is Selection.ALL else {}
-    background: dict[str, BackgroundSuite] = {}
+    background: dict[Suite, BackgroundSuite] = {}
     has_ended = False
 
     with ExitStack() as stack:
         for suite in [it for it in suites if it.name not in results]:
-            if time.monotonic() >= begin_by:
+            unfinished = [it for it, started in background.items() if started.is_running()]
+            minutes_needed = sum(it.minutes_in_ci for it in [suite, *unfinished])
+            if time.monotonic() + 60 * minutes_needed > end_by:
                 results[suite.name] = Result(suite.name, Outcome.NO_TIME)
                 continue
 
             if suite.in_background and selection is not Selection.ALL:
                 started = BackgroundSuite(suite.name, WORK / f"{suite.target}.log")
-                background[suite.name] = stack.enter_context(closing(started))
+                background[suite] = stack.enter_context(closing(started))
                 continue
 
             result = results[suite.name] = run_suite(suite, selection, is_root)
@@ -77,10 +79,10 @@ def run_suites(suites: list[Suite], selection: Selection, is_root: bool, memory:
             if has_ended:
                 break
 
-        for name, started in background.items():
+        for suite, started in background.items():
             is_given_up = has_ended and started.is_running()
-            results[name] = Result(name, Outcome.CUT_SHORT) if is_given_up else started.wait()
-            memory.add(results[name])
+            results[suite.name] = Result(suite.name, Outcome.CUT_SHORT) if is_given_up else started.wait()
+            memory.add(results[suite.name])
 
     return [results.get(it.name, Result(it.name, Outcome.NOT_REACHED)) for it in suites]
 
@@ -106,8 +108,8 @@ def report(results: list[Result], others: list[Suite], is_root: bool) -> int:
     return 1 if failure else 0
 
 
-def run_selection(selection: Selection, is_root: bool, begin_within: float = math.inf) -> int:
-    begin_by = time.monotonic() + begin_within
+def run_selection(selection: Selection, is_root: bool, end_within: float = math.inf) -> int:
+    end_by = time.monotonic() + end_within
     chosen = [suite for suite in SUITES if suite.is_in(selection)]
     others = [suite for suite in SUITES if suite.selection > selection]
 
@@ -126,7 +128,7 @@ def run_selection(selection: Selection, is_root: bool, begin_within: float = mat
     if not starts_again:
         memory.load()
 
-    return report(run_suites(chosen, selection, is_root, memory, begin_by), others, is_root)
+    return report(run_suites(chosen, selection, is_root, memory, end_by), others, is_root)
 
 
 def main(arguments: list[str]) -> int:

@@ -28,6 +28,8 @@ class Suite:
     in_ci: str = ""
     # What those variables leave out shows as a skip, and does not fail CI.
     may_skip_in_ci: bool = False
+    # How long CI's part of it takes on two cores of an AMD EPYC at 2.0 GHz. CI begins it only if it can end in time.
+    minutes_in_ci: int = 0
 
     @property
     def target(self) -> str:
@@ -48,14 +50,15 @@ SUITES = [
     Suite("test-simulator SHORT=1", Selection.TEST, in_background=True, is_sample=True),
     Suite("test-demo", Selection.TEST),
     Suite("test-service ONLY=hang", Selection.TEST, needs_root=True, is_sample=True),
-    Suite("test-slow", Selection.CI, in_background=True),
-    Suite("test-simulator", Selection.CI, in_background=True),
-    Suite("test-real", Selection.CI),
-    Suite("test-console", Selection.CI),
-    Suite("test-service", Selection.CI, needs_root=True),
-    Suite("lint-packages", Selection.CI),
-    Suite("test-released", Selection.CI, needs_root=True, in_ci="BUILD_RELEASES=0", may_skip_in_ci=True),
-    Suite("test-openstack", Selection.CI, needs_root=True, in_ci="TRIALS=hang"),
+    # If CI has no time for all of these, the earlier ones get it.
+    Suite("test-released", Selection.CI, needs_root=True, in_ci="BUILD_RELEASES=0", may_skip_in_ci=True, minutes_in_ci=5),
+    Suite("test-slow", Selection.CI, in_background=True, minutes_in_ci=10),
+    Suite("test-real", Selection.CI, minutes_in_ci=13),
+    Suite("test-simulator", Selection.CI, in_background=True, minutes_in_ci=18),
+    Suite("test-console", Selection.CI, minutes_in_ci=6),
+    Suite("test-service", Selection.CI, needs_root=True, minutes_in_ci=10),
+    Suite("lint-packages", Selection.CI, minutes_in_ci=3),
+    Suite("test-openstack", Selection.CI, needs_root=True, in_ci="TRIALS=hang", minutes_in_ci=10),
     Suite("test-outages", Selection.ALL, needs_root=True),
     Suite("test-ocf", Selection.ALL, needs_root=True),
     Suite("test-recipes", Selection.ALL, needs_root=True),

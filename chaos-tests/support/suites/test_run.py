@@ -66,12 +66,12 @@ class Runner(unittest.TestCase):
         subprocess.run("git init -q && git add . && git -c user.name=t -c user.email=t@example.org commit -qm first", shell=True, check=True)
         run.WORK.mkdir(parents=True)
 
-    def play(self, table: list[Suite], selection: Selection = Selection.TEST, is_root: bool = True, begin_within: float = math.inf) -> int:
+    def play(self, table: list[Suite], selection: Selection = Selection.TEST, is_root: bool = True, end_within: float = math.inf) -> int:
         """Returns the exit code. What was printed is then in `self.printed`, and the targets that ran in `self.ran`."""
         ran = Path("target/ran")
         ran.write_text("")
         with mock.patch.object(run, "SUITES", table), contextlib.redirect_stdout(io.StringIO()) as printed:
-            code = run.run_selection(selection, is_root, begin_within)
+            code = run.run_selection(selection, is_root, end_within)
         self.printed, self.ran = printed.getvalue(), ran.read_text().split()
         return code
 
@@ -130,14 +130,23 @@ class Runner(unittest.TestCase):
             self.assertEqual(self.play(table, selection), 0)
             self.assertEqual(re.findall(r"^== make (.*)", self.printed, re.MULTILINE), expected)
 
-    def test_ci_begins_no_suite_when_its_time_is_over_and_says_so(self) -> None:
-        table = [Suite("good", Selection.CI)]
-        self.assertEqual(self.play(table, Selection.CI, begin_within=3600), 0)
-        self.assertEqual(self.ran, ["good"])
+    def test_ci_leaves_out_only_the_suites_that_would_end_too_late_and_says_so(self) -> None:
+        table = [Suite("good", Selection.CI, minutes_in_ci=20), Suite("other", Selection.CI, minutes_in_ci=5)]
 
-        self.assertEqual(self.play(table, Selection.CI, begin_within=0), 0)
-        self.assertEqual(self.ran, [])
-        self.assertRegex(self.printed, r"good +NO TIME LEFT")
+        for minutes, expected in [(30, ["good", "other"]), (10, ["other"]), (0, [])]:
+            self.assertEqual(self.play(table, Selection.CI, end_within=60 * minutes), 0)
+            self.assertEqual(self.ran, expected)
+        self.assertRegex(self.printed, r"good +NO TIME LEFT\nother +NO TIME LEFT")
+
+    def test_ci_keeps_the_time_that_a_background_suite_needs(self) -> None:
+        os.mkfifo("target/pipe")
+        table = [
+            Suite("reads", Selection.CI, in_background=True, minutes_in_ci=20),
+            Suite("good", Selection.CI, minutes_in_ci=20),
+            Suite("writes", Selection.CI, minutes_in_ci=5),
+        ]
+        self.assertEqual(self.play(table, Selection.CI, end_within=60 * 30), 0)
+        self.assertRegex(self.printed, r"reads +passed .*\ngood +NO TIME LEFT\nwrites +passed")
 
     def test_the_table_shows_how_ci_cuts_a_suite_down(self) -> None:
         self.play([Suite("good", Selection.CI, in_ci="ONLY=hang")], Selection.CI)
@@ -243,6 +252,9 @@ class Help(unittest.TestCase):
     def test_a_full_run_has_the_whole_suite_of_each_sample(self) -> None:
         whole = {suite.name for suite in SUITES if suite.is_in(Selection.ALL)}
         self.assertLessEqual({suite.target for suite in SUITES if suite.is_sample}, whole)
+
+    def test_each_suite_of_ci_says_how_long_it_takes(self) -> None:
+        self.assertEqual([it.name for it in SUITES if it.is_in(Selection.CI) and not it.minutes_in_ci], [])
 
     def test_no_line_is_too_long(self) -> None:
         self.assertEqual([line for line in self.help.splitlines() if len(line) > WIDTH], [])
