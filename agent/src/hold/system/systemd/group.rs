@@ -182,8 +182,10 @@ fn unmet_requirements(group: &Group, describe: Describe<'_>) -> Result<Vec<Unmet
 
     let mut unmet = vec![];
     while let Some(parent) = pending.pop() {
-        let triggered = parent.triggers.iter().filter(|_| group.contains(&parent.id));
+        // The group may well run while one of the node's sockets does not.
+        let triggered: &[String] = if group.contains(&parent.id) { &parent.triggers } else { &[] };
         let names = parent.requires.iter().chain(triggered).filter(|it| is_candidate(&parent, it));
+
         for name in names.filter(|it| seen.insert((*it).clone())) {
             let unit = describe(name)?;
             if unit.load_state == "loaded" {
