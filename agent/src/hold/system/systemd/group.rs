@@ -173,11 +173,12 @@ fn find(unit: Arc<Description>, describe: Describe<'_>) -> Result<Group, Systemd
     Ok(group)
 }
 
-/// systemd refuses to start a unit if it cannot load one that a chain of `Requires=` leads to, with or without `After=`. It also refuses
-/// a socket, timer or path unit if it cannot load the unit that this would start.
+/// Follows only the watched units, because the service runs without the others.
+///
+/// systemd refuses an order to start a unit if it cannot load one that a chain of `Requires=` leads to, with or without `After=`. It also
+/// refuses a socket, timer or path unit if it cannot load the unit that this would start.
 fn unmet_requirements(group: &Group, describe: Describe<'_>) -> Result<Vec<UnmetRequirement>, SystemdError> {
-    let triggers = group.units().filter(|it| it.is_trigger() && group.starts(&it.id));
-    let mut pending = Vec::from_iter(group.watched_units().chain(triggers).cloned());
+    let mut pending = Vec::from_iter(group.watched_units().cloned());
     let mut seen = BTreeSet::from_iter(pending.iter().map(|it| it.id.clone()));
 
     let mut unmet = vec![];

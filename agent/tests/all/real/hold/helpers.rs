@@ -86,6 +86,39 @@ fn a_spare_lacks_each_required_unit_for_which_systemd_refuses_the_start() {
 }
 
 #[test]
+fn a_spare_lacks_the_service_without_which_systemd_refuses_a_socket_or_timer() {
+    for (trigger, text) in [
+        ("app.socket", "[Socket]\nListenStream=/run/app.socket\n"),
+        ("app.timer", "[Timer]\nOnCalendar=yearly\n"),
+    ] {
+        let Some((rig, service)) = Rig::with_files(&[(trigger, text)]) else { return };
+        let expect_lacks = |expected: &str| wait_until(expected, || rig.lacks(&service) == expected);
+        assert!(!rig.node.succeeds(&format!("systemctl start {trigger}")));
+
+        rig.start_holder();
+        expect_lacks(&format!("{trigger} needs app.service, which is not installed; install it"));
+
+        rig.install(&[("app.service", DAEMON)]);
+        expect_lacks("");
+        rig.run_service(&service);
+    }
+}
+
+#[test]
+fn a_spare_is_ready_although_the_job_of_an_optional_timer_is_masked() {
+    let shop = daemon_with("Wants=shop-dump.timer");
+    let timer = "[Timer]\nOnCalendar=yearly\n";
+    let Some((rig, service)) = Rig::with_files(&[("shop.service", &shop), ("shop-dump.timer", timer)]) else {
+        return;
+    };
+    rig.node.run("systemctl mask shop-dump.service");
+    rig.start_holder();
+
+    assert_eq!(rig.lacks(&service), "");
+    rig.run_service(&service);
+}
+
+#[test]
 fn a_daemon_behind_a_one_shot_unit_is_watched_from_its_start() {
     let Some((rig, service)) = with_wrapper() else { return };
     rig.node.run("touch /run/broken");
